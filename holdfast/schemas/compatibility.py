@@ -51,8 +51,12 @@ def compare(reader: Any, writer: Any) -> list[Difference]:
 def _compare(reader: Any, writer: Any, path: str) -> Iterator[Difference]:
     if reader == {} or to_text(reader) == to_text(writer):
         return
-    readers = list(_members(reader))
-    for written in _members(writer):
+    readers, writers = list(_members(reader)), list(_members(writer))
+    # Only the same type is known to read the other forms that a serializer may have written.
+    if {OTHER_FORMS in each for each in writers if each not in readers} == {True, False}:
+        yield Difference(path, "has changed: it may not read what its serializer wrote")
+    readers = [each for each in readers if OTHER_FORMS not in each]
+    for written in (each for each in writers if OTHER_FORMS not in each):
         place = written.name or path
         results = [
             list(_compare_members(each, written, place))
@@ -77,7 +81,7 @@ def _may_be_meant(reader: Rules, writer: Rules) -> bool:
 
 def _members(schema: Any) -> Iterator[Rules]:
     """Split a schema into alternatives of one type each."""
-    if schema is False or OTHER_FORMS in schema:
+    if schema is False:
         return
     if schema.keys() == {"anyOf"}:
         for member in schema["anyOf"]:

@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import reduce
 from operator import or_
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 import pydantic
@@ -275,3 +275,11 @@ def test_a_dataclass_has_the_aliases_of_the_model_that_holds_it(names):
     for kind in (lower, upper):
         value = kind.model_construct(**dict.fromkeys(names, Line(1)))
         assert Validator(text_of(lower | upper)).check(to_value(value)) is None
+
+
+def test_only_the_same_type_reads_what_a_serializer_wrote():
+    old = text_of(
+        model("A", {"at": Annotated[datetime, pydantic.PlainSerializer(lambda at: at.timestamp())]})
+    )
+    assert can_read(text_of(model("A", {"at": datetime})), old)
+    assert not can_read(text_of(model("A", {"at": str})), old)

@@ -34,6 +34,11 @@ class Address(TypedDict):
     since: date
 
 
+if pydantic.VERSION.startswith("2.7."):
+    # This version itself cannot read a union whose models give one TypedDict different aliases.
+    Address.__pydantic_config__ = {"alias_generator": None}
+
+
 class Kind(NamedTuple):
     """Holds a field's type, a source of its values, and JSON values that the type may refuse."""
 

@@ -94,7 +94,10 @@ def assert_holds(cell, sent):
         names = getattr(kind, "__struct_encode_fields__", aliases) or field_names(kind)
         fields = {name: getattr(sent, own) for name, own in zip(names, field_names(kind), strict=True)}
         for name, value in (fields or sent).items():
-            assert_holds(cell[name], value)
+            # A TypedDict takes the aliases of the model that holds it.
+            assert_holds(
+                cell[name if fields or (name in cell and cell[name].is_valid) else name.upper()], value
+            )
     elif pa.types.is_map(cell.type):
         for pair, value in zip(cell.values, sent.values(), strict=True):
             assert_holds(pair["value"], value)
