@@ -53,7 +53,8 @@ def _compare(reader: Any, writer: Any, path: str) -> Iterator[Difference]:
         return
     readers, writers = list(_members(reader)), list(_members(writer))
     # Only the same type is known to read the other forms that a serializer may have written.
-    if {OTHER_FORMS in each for each in writers if each not in readers} == {True, False}:
+    gone = {each.get(OTHER_FORMS) for each in writers if each not in readers}
+    if False in gone or gone == {True, None}:
         yield Difference(path, "has changed: it may not read what its serializer wrote")
     readers = [each for each in readers if OTHER_FORMS not in each]
     for written in (each for each in writers if OTHER_FORMS not in each):

@@ -94,7 +94,7 @@ class _Generator(SchemaPerModel):
         else:
             written = super().ser_schema(schema) or {}
         try:
-            return {"anyOf": [self.generate_inner(schema["of"]), written]}
+            return {"anyOf": [self.generate_inner(schema["of"]), {scalars.OTHER_FORMS: False} | written]}
         except PydanticInvalidForJsonSchema:  # Only its serializer gives this class a form in JSON.
             return written
 

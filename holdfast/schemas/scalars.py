@@ -11,6 +11,7 @@ from typing import Any
 #: This keyword holds rules of a Python type. Brokers ignore it, but a comparison of two versions does not.
 RULES = "x-python"
 #: This keyword marks a union's member that allows the further forms that a user's serializer may write.
+#: Its value tells whether the type reads those forms without a validator of the user's.
 OTHER_FORMS = "x-other-forms"
 #: This keyword marks a field that a type writes, but computes again when it reads.
 COMPUTED = "x-computed"

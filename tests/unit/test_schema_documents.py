@@ -283,3 +283,5 @@ def test_only_the_same_type_reads_what_a_serializer_wrote():
     )
     assert can_read(text_of(model("A", {"at": datetime})), old)
     assert not can_read(text_of(model("A", {"at": str})), old)
+    joined = Annotated[list[str], pydantic.PlainSerializer(lambda items: items[:1])]
+    assert not can_read(text_of(model("A", {"at": joined})), text_of(model("A", {"at": int})))

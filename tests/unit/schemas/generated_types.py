@@ -156,8 +156,8 @@ def leaves(library):
         ),
         "iso": Kind(Annotated[datetime, PlainSerializer(lambda at: at.isoformat())], moment(UTC)),
         "as float": Kind(
-            Annotated[Decimal, PlainSerializer(lambda n: round(float(n), 2), float, "json")],
-            cents,
+            Annotated[Decimal, PlainSerializer(lambda n: round(float(n), 3), float, "json")],
+            lambda rng: cents(rng) + Decimal("0.001"),
             ("12,50",),
         ),
         "joined": Kind(

@@ -87,7 +87,7 @@ def assert_holds(cell, sent):
     if sent is None:
         assert not cell.is_valid
     elif cell.type == pa.large_string():
-        assert json.loads(cell.as_py()) == json.loads(to_json(sent))
+        assert json.loads(cell.as_py()) == json.loads(to_json(sent)), (cell, sent)
     elif pa.types.is_struct(cell.type):
         kind = type(sent)
         aliases = [each.alias or name for name, each in getattr(kind, "model_fields", {}).items()]
