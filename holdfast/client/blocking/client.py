@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from types import ModuleType, TracebackType, UnionType
-from typing import Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 import grpc
 
@@ -25,6 +25,7 @@ from holdfast.client.consuming.consumer import NOTHING, Subscription
 from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import SIGNALS
 from holdfast.client.handlers.subscriber import Around, Handler, Subscribe, check_manager
+from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition
@@ -32,16 +33,22 @@ from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import like_method
 from holdfast.client.model.payloads import chosen_decoder
+from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import (
     Ack,
+    Payload_co,
     PublishSummary,
     Record,
 )
 from holdfast.client.process.green_threads import check_threads
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.common.target import FileName
+from holdfast.conditions import Condition
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 _T = TypeVar("_T")
 _C = TypeVar("_C", bound=SyncConsumer[Any])
@@ -49,6 +56,22 @@ _Listener = Callable[[SubscriptionEvent], None]
 
 #: Records fetched from the loop's thread in one go.
 _FETCH = 1000
+
+
+class _ReplayOptions(TypedDict, total=False):
+    """Lists the arguments that ``replay`` passes on."""
+
+    start: Place
+    end: Place | None
+    where: str | Condition | None
+    skip_redriven: bool
+    partitions: Collection[int]
+    follow: bool
+    linearizable: bool
+    time_basis: TimeBasis
+    timeout: Duration | None
+    on_progress: Callable[[int, int], object] | None
+    resume: Bookmark | str | None
 
 
 class SyncClient(BlockingCalls):
@@ -164,18 +187,17 @@ class SyncClient(BlockingCalls):
 
     # -- reading -------------------------------------------------------------------
 
-    @like_method(Client.replay)
     def replay(
         self,
         topic: str | Sequence[str],
         *,
-        payload: Any = None,
-        decode: Callable[[bytes], Any] | None = None,
-        **options: Any,
-    ) -> Iterator[Record]:
+        payload: TypeForm[Payload_co] = None,  # type: ignore[assignment]  # noqa: RUF013
+        decode: Callable[[bytes], Payload_co] | None = None,
+        **keywords: Unpack[_ReplayOptions],
+    ) -> Iterator[Record[Payload_co]]:
         """Yield the records of one topic or of several. See ``Client.replay``."""
         decode = chosen_decoder(payload, decode)
-        bundler = Bundler()
+        bundler, options = Bundler(), dict[str, Any](keywords)
         for name in ("on_caught_up", "on_progress", "on_missed"):
             if options.get(name) is not None:
                 options[name] = bundler.in_order(options[name])
@@ -183,6 +205,8 @@ class SyncClient(BlockingCalls):
         for bundle in self._inner.iterate(bundler.bundles(batches)):
             for batch in bundle:
                 yield from records_of(batch, decode)
+
+    like_method(Client.replay)(replay)  # As a decorator, it would hide the payload's type from checkers.
 
     @overload
     def table(

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapp
 from contextlib import aclosing
 from itertools import chain
 from types import UnionType
-from typing import Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.bundles import Bundler
@@ -26,7 +26,7 @@ from holdfast.client.model.payloads import chosen_decoder
 from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
-from holdfast.client.model.types import Batch, Record
+from holdfast.client.model.types import Batch, Payload_co, Record
 from holdfast.client.tables.table import Table, TableClient
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_level
@@ -34,6 +34,9 @@ from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.arguments import is_merged
 from holdfast.v1 import bus_pb2
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 _GET_CUT: Method[bus_pb2.GetCutRequest, bus_pb2.GetCutResponse] = Method(
     "EventBus", "GetCut", bus_pb2.GetCutResponse
@@ -65,8 +68,8 @@ class ReadingCalls(Calls):
         self,
         topic: str | Sequence[str],
         *,
-        payload: Any = None,
-        decode: Callable[[bytes], Any] | None = None,
+        payload: TypeForm[Payload_co] = None,  # type: ignore[assignment]  # noqa: RUF013
+        decode: Callable[[bytes], Payload_co] | None = None,
         start: Place = "earliest",
         end: Place | None = None,
         where: str | Condition | None = None,
@@ -78,7 +81,7 @@ class ReadingCalls(Calls):
         timeout: Duration | None = None,
         on_progress: Callable[[int, int], object] | None = None,
         resume: Bookmark | str | None = None,
-    ) -> AsyncGenerator[Record, None]:
+    ) -> AsyncGenerator[Record[Payload_co], None]:
         """Yield the records of one topic, or of several topics in the order of the log.
 
         If a connection breaks, the replay continues at another broker without gaps or duplicates.

@@ -8,7 +8,9 @@ from datetime import datetime
 from functools import partial
 from itertools import compress, repeat
 from operator import ne
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, cast
+
+from typing_extensions import TypeVar
 
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.bookmark import Bookmark, BookmarkAfter, no_bookmark
@@ -85,7 +87,11 @@ class Settler(Acknowledger, Protocol):
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]: ...
 
 
-class Record(NamedTuple):
+#: This is the type of ``Record.payload``.
+Payload_co = TypeVar("Payload_co", default=Any, covariant=True)
+
+
+class Record(NamedTuple, Generic[Payload_co]):
     """Holds one record as it was read.
 
     Attributes:
@@ -128,7 +134,7 @@ class Record(NamedTuple):
         raise no_bookmark()
 
     @property
-    def payload(self) -> Any:
+    def payload(self) -> Payload_co:
         """Return the value, decoded into the type that was given as ``replay(..., payload=)``.
 
         Raises:

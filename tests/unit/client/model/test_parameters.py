@@ -11,6 +11,7 @@ import pytest
 from mypy import api as mypy
 
 import holdfast
+from holdfast.client.blocking.client import _ReplayOptions
 from holdfast.testing import TestBus
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -58,6 +59,14 @@ def good(order: bytes) -> int:
     return 1
 
 
+async def total() -> None:
+    async for each in bus.replay("orders", payload=int, start=5):
+        print(each.payload.cents)  # cents
+
+
+print(next(sync.replay("orders", payload=int)).payload.cents)  # cents
+print(next(sync.replay("orders", decode=len)).payload.cents)  # cents
+print(next(sync.replay("orders", payload=int | None)).payload.real)  # None
 pack(b"1")
 number: int = good(b"1")
 """
@@ -96,6 +105,11 @@ SHARED = sorted(
 @pytest.mark.parametrize("name", SHARED)
 def test_both_clients_take_the_same(name: str) -> None:
     assert _parameters(getattr(holdfast.SyncClient, name)) == _parameters(getattr(holdfast.Client, name))
+
+
+def test_type_checkers_know_all_options_of_the_blocking_replay() -> None:
+    names = {name for name, _, _ in _parameters(holdfast.Client.replay)}
+    assert names - {"self", "topic", "payload", "decode"} == _ReplayOptions.__optional_keys__
 
 
 def test_the_sync_client_lacks_no_call() -> None:
