@@ -8,7 +8,7 @@ import signal
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -55,6 +55,7 @@ class HandlerHost:
         self.starter = starter
         self.handlers: list[Handler[Any, Any]] = []
         self._running = False
+        self._task: object = None
         #: Where it runs, or ran last.
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
@@ -119,6 +120,7 @@ class HandlerHost:
         self._grace = grace
         self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
         self._running, self._stopped, self._signalled = True, False, False
+        self._task = asyncio.current_task()
         try:
             yield
         finally:
@@ -170,6 +172,9 @@ class HandlerHost:
         if self._running and self._loop is not None and threading.current_thread() is not self._thread:
             self._loop.call_soon_threadsafe(self.stop, grace)
             return
+        if not self._running:
+            with suppress(RuntimeError):  # Without a loop, no task can be about to run.
+                asyncio.get_running_loop().call_soon(self._stop_other_task, grace, asyncio.current_task())
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:
             text = "stopping when what runs has ended (calls: %d, at most %g s)%s"
@@ -180,6 +185,11 @@ class HandlerHost:
         self._stopped = True
         for runner in self._runners:
             runner.stop(grace)
+
+    def _stop_other_task(self, grace: float, caller: object) -> None:
+        """Stop a run whose task had been created, but had not begun, when ``stop`` was called."""
+        if self._running and self._task is not caller:
+            self.stop(grace)
 
     def interrupt(self, grace: float) -> None:
         """Handle Ctrl-C or SIGTERM: stop gracefully on the first signal, and at once on the second."""
