@@ -24,6 +24,7 @@ from holdfast import Retry
 from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cluster.archive.ownership import trace_name
 from holdfast.errors import DeadlineExceededError
 from holdfast.operations.checkup import check_up
 from tests.waiting import eventually
@@ -284,3 +285,17 @@ async def test_a_stuck_erase_is_reported_by_each_leader(watched: Watched, tmp_pa
         await bus.erase("people", "ada")
         await eventually(advice, "".__eq__)
     watched.expect("HoldfastEraseStuck", tmp_path)
+
+
+@pytest.mark.slow
+async def test_the_trace_of_a_twin(watched: Watched, tmp_path: Path) -> None:
+    async with holdfast.connect(watched.cluster.endpoints) as bus:
+        await bus.set_archive(folder := Path((await bus.archive_status()).location or tmp_path / "archive"))
+        await watched.stays(10)
+        Directory(folder).write(trace_name(b"twin", b"saltsalt"), b"")
+        await bus.transfer_leadership()  # A new leader looks for traces at once.
+        await watched.stays(6, some("holdfast_archive_failing", 1))
+        status = await bus.archive_status()
+        assert (bool(status.twin), status.problem, status.read_problem) == (True, "", "")
+        assert not (await bus.set_archive(folder, take_over=True)).twin
+    watched.expect("HoldfastArchiveFails", tmp_path)

@@ -94,7 +94,7 @@ async def test_a_group_that_waits_at_a_lost_object_goes_on_after_a_forget(site, 
     flip(site.file)
     await bus.create_group("g", holdfast.GroupDefinition(topics=["t"], ordering=ordering))
     with pytest.raises(StorageError):
-        await bus.receive("g", wait=10)
+        await eventually(lambda: bus.receive("g", wait=0.2))
     await bus.forget_archived(await bus.verify_archive())
     while len(found) < 5:
         records = await bus.receive("g", wait=10)

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from unittest.mock import Mock
 
 import obstore.store
 import pytest
@@ -45,6 +46,16 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
             yield "s3://backups"
     finally:
         server.stop()
+
+
+@pytest.mark.slow
+def test_s3_refuses_the_later_of_two_writers(bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    target = open_target(f"{bucket}/archive")
+    assert [target.create("x", data) for data in (b"first", b"second")] == [True, False]
+    # Both writers of a race find the name free, so only the condition of the write decides.
+    monkeypatch.setattr(obstore, "head", Mock(side_effect=FileNotFoundError))
+    assert not target.create("x", b"third")
+    assert (target.read("x"), target.sizes()) == (b"first", {"x": 5})
 
 
 @pytest.mark.slow

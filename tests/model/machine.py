@@ -1,7 +1,7 @@
 """Applies each step to the real services and to the model, and compares what their readers get."""
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from functools import partial, wraps
 
 import pytest
@@ -9,7 +9,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 import holdfast
-from holdfast.errors import AlreadySettledError, FailedPreconditionError, OffsetOutOfRangeError, SchemaError
+from holdfast.errors import (
+    AlreadySettledError,
+    FailedPreconditionError,
+    OffsetOutOfRangeError,
+    SchemaError,
+    StorageError,
+)
 from holdfast.rpc.jobs.compaction import Compaction
 from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.jobs.retention import Retention
@@ -161,7 +167,8 @@ class Shop(RuleBasedStateMachine):
             await (self.bus.set_schema(topic, SCHEMA, mode=mode) if mode else self.bus.delete_schema(topic))
             (self.model.enforcing.add if mode == "enforce" else self.model.enforcing.discard)(topic)
             invalid = sum(not is_valid(topic, record.value) for record in self.model.stored(topic))
-            assert (await self.bus.check_schema(topic, SCHEMA)).failed == invalid, "the invalid history"
+            with self._failing_at_gaps(topic):
+                assert (await self.bus.check_schema(topic, SCHEMA)).failed == invalid, "the invalid history"
 
     @step(key=keys)
     async def delete_key(self, key):
@@ -178,6 +185,18 @@ class Shop(RuleBasedStateMachine):
             await self._publish(ORDERS, records)
         await self.system.archive(ORDERS, "ledger", "archive")
         self.model.archive(ORDERS)
+
+    @step(records=records)
+    async def forget(self, records=()):
+        """Publish and archive some records, lose the new object, and give its records up."""
+        if records:
+            await self._publish(ORDERS, records)
+        await self.system.archive(ORDERS)
+        self.model.archive(ORDERS)
+        if name := self.system.newest_object(ORDERS):
+            del self.system.bucket.objects[name]
+            (gap,) = await self.bus.forget_archived(await self.bus.verify_archive(ORDERS))
+            assert [*range(gap.start_offset, gap.end_offset)] == self.model.forget(ORDERS), "the gap"
 
     @step(topics=one_of(TOPICS, SOURCES, (PRICES,), (GROUP_LETTERS,)), key=keys)
     async def erase(self, topics, key):
@@ -328,7 +347,11 @@ class Shop(RuleBasedStateMachine):
             except OffsetOutOfRangeError:
                 assert window.by == "index", "a start time is refused"
                 reported = True
+            except StorageError:
+                assert self.model.gaps(*topics), "a replay fails without a gap"
+                continue
             else:
+                assert not [each for each in self.model.gaps(*topics) if each in window], "a gap is skipped"
                 expected = from_model(self.model.read(topics, window, where, skip_redriven))
                 assert found == expected, f"the window of {reader.__name__}"
             self._check_report(reported, topics, window)
@@ -336,8 +359,9 @@ class Shop(RuleBasedStateMachine):
     @step()
     async def read_tables(self):
         for topic in (*SOURCES, "mirror"):
-            async with self.bus.table(topic, payload=str) as table:
-                assert dict(table) == Model.table(self.model.stored(topic)), f"the table of {topic}"
+            with self._failing_at_gaps(topic):
+                async with self.bus.table(topic, payload=str) as table:
+                    assert dict(table) == Model.table(self.model.stored(topic)), f"the table of {topic}"
 
     @step()
     async def check_status(self):
@@ -414,6 +438,9 @@ class Shop(RuleBasedStateMachine):
             return False
         self._check_report(readers.mentions_retention(warnings), topics, window)
         return True
+
+    def _failing_at_gaps(self, topic):
+        return pytest.raises(StorageError, match="were lost") if self.model.gaps(topic) else nullcontext()
 
     def _check_report(self, reported, topics, window):
         if reported:

@@ -12,7 +12,7 @@ from holdfast.cli.actions.exports import export_records
 from holdfast.cli.actions.reading import ReplayRequest
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.errors import OffsetOutOfRangeError
+from holdfast.errors import OffsetOutOfRangeError, StorageError
 
 from .reference import GROUP_LETTERS, SOURCES
 from .system import logged
@@ -165,6 +165,8 @@ async def http(system, topic, **options):
         response = await system.http.get(f"/v1/topics/{topic}/records", params=query | {"limit": 3})
         if OffsetOutOfRangeError.reason in response.text:
             raise OffsetOutOfRangeError(response.text)
+        if "were lost" in response.text:
+            raise StorageError(response.text)
         page = response.raise_for_status().json()
         found += map(from_json, page["records"])
         missed += page.get("missed", 0)

@@ -35,7 +35,7 @@ class Record:
     topic: str = ""
     offset: int = 0
     index: int = 0  # This is the position in the log of all topics.
-    removed: str = ""  # The cause is "compacted", "erased" or "expired".
+    removed: str = ""  # The cause is "compacted", "erased", "expired" or "lost".
     trimmed: bool = False  # Retention has passed the offset, whatever removed the record.
     original: "Record | None" = None  # A dead letter or a copy was made of this record.
     addressee: str = ""  # A redriven copy is for this group.
@@ -96,6 +96,11 @@ class Reader:
     def put(self, record, state):
         self.states[record] = state
         self.counts[state] += 1
+
+    def pass_gap(self, record):
+        """Count a lost record as missed, unless the reader would have skipped it anyway."""
+        self.counts["needed"] += not record.addressee
+        self.put(record, "missed")
 
     def skips(self, record):
         return record.removed or record.addressee not in ("", self.name) or record in self.superseded
@@ -195,6 +200,19 @@ class Model:
             if not (record.chunk_end or record.trimmed):
                 record.chunk_end = self.topics[topic][-1].index + 1
 
+    def forget(self, topic):
+        """Give up a topic's newest chunk, and return its offsets."""
+        chunk = [each for each in self.topics[topic] if each.chunk_end == self.topics[topic][-1].chunk_end]
+        for reader in (*self.groups.values(), *self.routes.values()):
+            # The brokers may count the gap before the model's reader comes to it.
+            reader.counts["gaps"] += sum(record in chunk for record in reader.waiting())
+        for record in chunk:
+            record.removed = "lost"
+        return [record.offset for record in chunk]
+
+    def gaps(self, *topics):
+        return [record for record in self.log(*topics) if record.removed == "lost" and not record.trimmed]
+
     def expire(self, topic, before):
         replays = [group.replay for group in self.groups.values() if group.replay]
         for record in self.log(topic):
@@ -266,7 +284,9 @@ class Model:
         delivered, blocked = [], set()
         for record in reader.waiting():
             state, answer = reader.states[record], answers.get(record.key, "ack")
-            if record.removed:
+            if record.removed == "lost":
+                reader.pass_gap(record)
+            elif record.removed:
                 reader.put(record, "filtered")
             elif state == "waiting" and not self._passes(group, reader, record):
                 continue
@@ -325,7 +345,9 @@ class Model:
                 verdict = "filtered" if route.skips(record) else route.verdict(record)
                 if verdict == "match" and not self.accepts(route.to, record.value):
                     verdict = "failed"
-                if verdict == "match":
+                if record.removed == "lost":
+                    route.pass_gap(record)
+                elif verdict == "match":
                     self._copy(route, record)
                 elif verdict == "failed" and route.keeps_letters:
                     self._give_up(route, record, ROUTE_LETTERS)

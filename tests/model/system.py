@@ -24,6 +24,7 @@ from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.settings import Settings
+from holdfast.storage import archive, topics
 from holdfast.testing.broker import NODE_ID, LocalBroker
 from holdfast.testing.channel import LocalChannel
 from holdfast.testing.clock import VirtualClock
@@ -110,6 +111,12 @@ class System:
             await self.bus.change_topic(topic, archive_after_ms=1)
         await asyncio.sleep(0.01)
         await self.run_job(Archiving)
+
+    def newest_object(self, topic):
+        """Return the name of the object with a topic's last chunk, or None if there is no such object."""
+        with self.node.store.read() as reader:
+            chunks = list(archive.chunks_from(reader, topics.find(reader, topic).id, 0))
+            return archive.object_of(reader, chunks[-1]).name if chunks and not chunks[-1].is_gap else None
 
     async def restart(self):
         """Replace all services and jobs, so that only the stored state is left."""

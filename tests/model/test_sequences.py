@@ -5,6 +5,8 @@ Each step compares the services with the model. At the end, all readers catch up
 
 from contextlib import contextmanager
 
+import pytest
+
 from .machine import LARGE, NAN, SMALL, TEXT, Shop
 from .reference import ORDERS, PRICES
 
@@ -173,3 +175,16 @@ def test_a_new_filter_applies_to_restored_records():
         shop.change_filter("billing", ABOVE_FIVE)
         shop.restore(False)
         shop.check_status()
+
+
+@pytest.mark.parametrize("ordering", ["none", "key"])
+def test_parked_and_waiting_records_are_given_up_with_their_object(ordering):
+    with started(ordering=ordering, orders=[(key, LARGE, 1) for key in "abca"]) as shop:
+        shop.consume("join", {"a": "park", "b": "reject"})
+        shop.start_replay("billing")
+        shop.forget([("c", SMALL, 2)])
+        shop.publish(ORDERS, [("a", SMALL, 3)])
+        shop.read(ORDERS)
+        shop.read(ORDERS, ("cut", 1, None))
+        shop.redrive()
+        shop.erase((ORDERS,), "c")
