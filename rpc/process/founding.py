@@ -12,7 +12,8 @@ from collections.abc import Collection
 from holdfast.cluster.configuration import Configuration
 from holdfast.errors import DataDirectoryError
 from holdfast.rpc.settings import Settings
-from holdfast.storage import configuration, journal
+from holdfast.storage import configuration, journal, membership
+from holdfast.storage.membership import Membership
 from holdfast.storage.port import Store
 
 
@@ -21,7 +22,11 @@ def must_wait(settings: Settings, store: Store) -> bool:
     with store.read() as reader:
         if journal.is_blank(reader):
             return settings.join_only
-        # Brokers that restart early in their first copy would otherwise found a cluster on a part of the log.
+        # An empty broker learns a term from any peer, for example from the site that has replaced its own.
+        has_entries = journal.read_meta(reader).last_index > journal.FIRST_BASE_INDEX
+        if settings.join_only and not has_entries and membership.read(reader) is not Membership.JOINED:
+            return True
+        # A broker that restarts early in its first copy must not take `members` for the founders of that log.
         is_copying = configuration.read_founders(reader) == () and not configuration.read_notes(reader)
         return is_copying and bool(settings.members)
 

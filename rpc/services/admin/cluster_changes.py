@@ -36,6 +36,7 @@ from holdfast.rpc.services.admin.cluster import status_of
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import archive
+from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.v1 import cluster_pb2, log_pb2
 
 _STATUS = "/holdfast.v1.Cluster/GetStatus"
@@ -399,7 +400,7 @@ class MembershipService(Service):
 def _why_not_waiting(found: cluster_pb2.ClusterStatus) -> str:
     """Say what keeps a broker from being added, with advice that loses none of its records."""
     option = "--join (or the setting join_only)"
-    if not found.term:
+    if not found.term or (found.joining and found.last_log_index <= FIRST_BASE_INDEX):
         return f"{found.node_id} is empty, but waits to found a separate cluster; restart it with {option}"
     save = found.fence or (
         f"{found.node_id} belongs to a separate cluster, and may have the only copy of that cluster's "

@@ -9,10 +9,12 @@ import pytest
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.errors import DataDirectoryError
 from holdfast.rpc.process.founding import check_start, must_wait
+from holdfast.rpc.services.admin.cluster_changes import _why_not_waiting
 from holdfast.rpc.settings import Settings, make
-from holdfast.storage import configuration, journal
+from holdfast.storage import configuration, journal, membership
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.memory_store import MemoryStore
+from holdfast.v1.cluster_pb2 import ClusterStatus
 
 THREE = "n1=a:1/2,n2=b:1/2,n3=c:1/2"
 
@@ -122,3 +124,15 @@ def test_a_restart_during_the_first_copy_makes_no_founder(join_only: bool) -> No
     check_start(restarted, store)
     assert must_wait(restarted, store)
     assert configuration.read_founders(store.writer()) == ()
+
+
+@pytest.mark.parametrize("empty", [True, False])
+def test_a_forgotten_join_can_be_added_after_the_promoted_site_has_told_its_term(empty: bool) -> None:
+    store = used(THREE, term=7, vote=None)
+    membership.write(store.writer(), membership.Membership.REJOINING)
+    if not empty:
+        journal.append(store.writer(), journal.FIRST_BASE_INDEX + 1, 7, journal.EntryKind.NO_OP, b"")
+    store.commit()
+    status = ClusterStatus(term=7, joining=True, last_log_index=journal.read_meta(store.writer()).last_index)
+    assert ("is empty" in _why_not_waiting(status)) == empty
+    assert must_wait(settings(THREE, join_only=True), store) == empty
