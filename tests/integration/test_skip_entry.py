@@ -96,6 +96,12 @@ def test_only_the_failing_operations_are_lost_and_they_are_shown_and_saved(data,
         store.abort()
 
 
+def test_a_vacuum_warns_of_the_saved_entries(data, answers, capsys):
+    assert skip(data, 4, "--yes") == skip(data, 5, "--yes") == 0
+    assert run(["vacuum", "--data-dir", str(data)]) == 0
+    assert "skipped-entry-4.json may still hold erased records" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize(
     ("options", "applied", "why"),
     [

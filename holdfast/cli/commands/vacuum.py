@@ -56,6 +56,8 @@ def vacuum(
             "changed. Stop that broker before a vacuum"
         ) from error
     check_tidy(data_dir)
+    for saved in sorted(data_dir.glob("skipped-entry-*.json")):
+        note(f"warning: {saved} may still hold erased records; delete it when you no longer need it")
     if as_json:
         facts = {"index": done.index, "erasures": done.erasures, "bytes_before": before, "bytes_after": after}
         print_json({"node_id": node_id, **facts})
