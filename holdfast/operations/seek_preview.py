@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from holdfast import Client, Cut, PartitionLag, Record
+from holdfast import Batch, Client, Cut, PartitionLag, Record
 from holdfast.common.time_window import missed_in_words
-from holdfast.errors import HoldfastError, InvalidArgumentError
+from holdfast.errors import HoldfastError, InvalidArgumentError, StorageError
 
 Position = Literal["earliest", "latest"] | int | datetime | Cut
 
@@ -50,6 +50,19 @@ class Preview:
     warning: str
 
 
+async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
+    """Return where a replay of one partition begins, even in a gap of the archive; ``end`` if it is empty."""
+    try:
+        async with aclosing(batches):
+            batch = await anext(batches, None)
+    except StorageError as error:
+        # Only the error of a gap has both keys. A damaged object may be repaired, so its records count.
+        if not error.metadata.keys() >= {"topic", "next_offset"}:
+            raise
+        return int(error.metadata["offset"])
+    return end if batch is None else batch.first_offset
+
+
 async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position) -> Preview:
     """Return the effect of moving a group in the chosen partitions. Nothing is changed.
 
@@ -60,19 +73,14 @@ async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position
     turn = asyncio.Semaphore(_AT_ONCE)
     missed: list[int] = []
 
-    async def first_record(lag: PartitionLag, start: Position) -> Record | None:
-        batches = bus.replay_batches(
-            lag.topic, start=start, partitions=[lag.partition], on_missed=missed.append
-        )
-        async with turn, aclosing(batches):
-            batch = await anext(batches, None)
-        return None if batch is None else next(iter(batch))
+    def replay(lag: PartitionLag, start: Position) -> AsyncGenerator[Batch, None]:
+        return bus.replay_batches(lag.topic, start=start, partitions=[lag.partition], on_missed=missed.append)
 
     async def resolve(lag: PartitionLag) -> Move:
         first = topics[lag.topic].partition_info[lag.partition].start_offset
         if isinstance(to, datetime | Cut):
-            record = await first_record(lag, to)
-            return Move(lag, lag.end if record is None else min(record.offset, lag.end))
+            async with turn:
+                return Move(lag, min(await first_offset(replay(lag, to), lag.end), lag.end))
         if isinstance(to, int) and not first <= to <= lag.end:
             raise InvalidArgumentError(
                 f"{lag.topic}/{lag.partition} has the offsets {first:,} to {lag.end:,}"
@@ -81,7 +89,8 @@ async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position
 
     async def sample(move: Move) -> Record | None:
         try:
-            return await first_record(move.lag, move.to)
+            async with turn, aclosing(replay(move.lag, move.to)) as batches:
+                return next(iter(await anext(batches, ())), None)
         except HoldfastError:
             # A caller may manage a group without the right to read its records.
             return None

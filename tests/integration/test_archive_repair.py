@@ -152,6 +152,34 @@ async def test_the_commands_show_the_loss_ask_and_leave_a_record(site, caplog):
 
 
 @pytest.mark.slow
+async def test_a_script_fills_a_location_without_a_marker_only_on_request(site, tmp_path):
+    shutil.rmtree(tmp_path / "archive")
+    assert "add --yes" in (await site.run("archive repair --from backup", 2)).stderr
+    assert "omit TOPIC" in (await site.run("archive repair t --from backup --yes", 2)).stderr
+    assert not site.file.exists()
+    await site.run("archive repair --from backup --yes")
+    assert "no damage in the 9 archived records" in (await site.run("archive repair --from backup")).stdout
+
+
+@pytest.mark.slow
+async def test_a_mistyped_folder_does_not_hide_unknown_objects(site):
+    shutil.copy(site.file, site.file.with_name("000000000099.chunks"))
+    assert "99.chunks" in (await site.run("archive unknown ./archive")).stderr
+
+
+@pytest.mark.slow
+async def test_previews_of_seeks_and_retention_work_at_a_gap(site):
+    flip(site.file)
+    assert "cannot be read" in (await site.run("topic update t --retention 30d", 1)).stderr
+    await site.bus.forget_archived(await site.bus.verify_archive())
+    await site.bus.create_group("g", holdfast.GroupDefinition(topics=["t"], start="latest"))
+    assert '"from":9,"to":0' in (await site.run("group seek g --to 1h --dry-run --json")).stdout
+    assert "a loss in the archive" in (await site.run("where t 0 1")).stdout
+    await site.run("topic update t --retention 30d")
+    assert "deletes 5 records" in (await site.run("topic update t --retention 1ms", 2)).stderr
+
+
+@pytest.mark.slow
 async def test_a_route_seeks_in_one_partition(site):
     await site.bus.create_topic("two", partitions=2)
     await site.bus.publish_many("two", [b"x"] * 20, [b"%d" % number for number in range(20)])

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 
 import holdfast
+from holdfast.operations.seek_preview import first_offset
 from holdfast.text.sizes import human_bytes
 
 
@@ -37,14 +37,11 @@ async def lost_by(bus: holdfast.Client, name: str, changes: dict[str, int], time
 async def _appended_before(
     bus: holdfast.Client, topic: str, part: holdfast.PartitionInfo, time: datetime
 ) -> int:
-    """Count the records of a partition that were appended before a time."""
+    """Count the records of a partition that were appended before a time, or give an upper bound."""
     if part.start_offset == part.end_offset:
         return 0
     # Records that are gone already do not matter to a trim.
     batches = bus.replay_batches(
         topic, start=time, partitions=[part.partition], time_basis="append", on_missed=lambda _: None
     )
-    async with aclosing(batches):
-        async for batch in batches:
-            return next(iter(batch.records())).offset - part.start_offset
-    return part.end_offset - part.start_offset
+    return min(part.records, await first_offset(batches, part.end_offset) - part.start_offset)

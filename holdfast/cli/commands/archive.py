@@ -147,6 +147,8 @@ def unknown(
     check_given(prefix, "NAME", "the whole archive")
     found = with_client(endpoints, lambda bus: bus.unknown_archive_objects(timeout=timeout))
     names = [name for name in found if prefix is None or f"{name}/".startswith(f"{prefix.rstrip('/')}/")]
+    if found and not names:
+        note(f"warning: {prefix} matches none of the unknown objects, which have names such as {found[0]}")
     objects = counted(len(names), "unknown object")
     if delete or not as_json:
         for name in names:

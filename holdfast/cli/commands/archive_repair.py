@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
@@ -60,14 +59,17 @@ def repair(
     points(backup)  # A mistyped place should fail before the long verification.
     report = verified(endpoints, topic, timeout)
     if report.marker_missing:
-        note("warning: the archive lacks its marker too, as a directory does that is not mounted")
-        confirm(yes or not sys.stdin.isatty(), "", "Fill this location again?", "nothing was changed")
+        risk = "the archive lacks its marker too, as a directory does that is not mounted"
+        if topic:
+            raise typer.BadParameter(f"{risk}; omit TOPIC to fill the whole location again.")
+        confirm(yes, risk, f"{risk}. Fill this location again?", "nothing was changed")
     left = with_client(endpoints, lambda bus: bus.repair_archive(report, backup, timeout=timeout))
     repaired = len(report.objects) - len(left)
     if as_json:
         print_json({"repaired": repaired, "left": [asdict(each) for each in left]})
     else:
-        say("no object is missing or damaged" if report.ok else f"put back {counted(repaired, 'object')}")
+        intact = f"found no damage in the {counted(report.records, 'archived record')} that you may see"
+        say(intact if report.ok else f"put back {counted(repaired, 'object')}")
         for line in describe_ranges(found for each in left for found in each.damage):
             say(f"still unreadable: {line}")
     if left:

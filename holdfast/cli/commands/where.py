@@ -110,7 +110,7 @@ def _show(found: holdfast.FoundRecord) -> None:
     from holdfast.cli.output.printing import print_table, say
 
     appended = (
-        "removed by retention, compaction or an erase"
+        "removed by retention, compaction, an erase or a loss in the archive"
         if found.appended_at is None
         else _time(found.appended_at)
     )
