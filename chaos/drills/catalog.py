@@ -39,6 +39,7 @@ ORDER = (
     "wiped-node",
     "two-disks-lost",
     "delivery",
+    "bad-day",
     "exactly-once",
     "exactly-once-postgres",
     "routing",
