@@ -12,6 +12,8 @@ from holdfast.storage.port import Reader, Table, Writer
 
 # Keys: "i" + id -> row; "n" + name -> id; "x" -> next id. A row holds its fixed fields and then the name.
 # Fields of later releases follow after a zero byte, unless they are all 0.
+# From feature level 6 on, "d" + name -> what the deleted topics of this name held.
+_DELETED = struct.Struct(">QQ")
 _ID = struct.Struct(">cI")
 _U32 = struct.Struct(">I")
 _ROW = struct.Struct(">IIqqq")
@@ -141,6 +143,17 @@ def remove(w: Writer, topic_id: int) -> bool:
     w.delete(Table.TOPICS, _ID.pack(b"i", topic_id))
     w.delete(Table.TOPICS, b"n" + row.name.encode())
     return True
+
+
+def deleted(r: Reader, name: str) -> tuple[int, int]:
+    """Return the log index at which this name last lost records, and how many it lost in all, or zeros."""
+    value = r.get(Table.TOPICS, b"d" + name.encode())
+    return (0, 0) if value is None else _DELETED.unpack(value)
+
+
+def note_deleted(w: Writer, name: str, index: int, records: int) -> None:
+    """Remember that a topic with records was deleted, for readers of a later topic of this name."""
+    w.put(Table.TOPICS, b"d" + name.encode(), _DELETED.pack(index, deleted(w, name)[1] + records))
 
 
 def _pack_later(row: TopicRow) -> bytes:

@@ -13,6 +13,8 @@ from holdfast.storage.port import Writer
 
 #: From this level on, the store also tracks how many bytes of each log entry are no longer used.
 MEASURING = Feature(5, "measuring log entries needs")
+#: From this level on, a deleted topic leaves a row by which a reader from an earlier cut is warned.
+DELETED_NAMES = Feature(6, "warnings of deleted topics need")
 #: From this level on, trims, topic deletions and named replays record which records a reader has missed.
 WINDOWS = Feature(5, "complete windows need")
 ARCHIVE = Feature(5, "the archive needs")

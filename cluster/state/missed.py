@@ -12,14 +12,14 @@ from functools import cache
 from msgspec.structs import replace
 
 from holdfast.cluster.levels import Feature
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.context import DELETED_NAMES, EntryContext
 from holdfast.cluster.state.group_positions import floors_of, indexed_start
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.replay_view import unsettled_between
 from holdfast.errors import FencedError
-from holdfast.storage import archive, cursors, groups, partitions
+from holdfast.storage import archive, cursors, groups, partitions, topics
 from holdfast.storage.cursors import Deletion
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Writer
@@ -96,6 +96,10 @@ def note_deletion(context: EntryContext, topic: TopicRow) -> None:
     """Begin the count for a topic that is being deleted."""
     if context.level >= MISSED.level:
         cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
+    if context.level >= DELETED_NAMES.level:
+        records = sum(state.next_offset for _, _, state in partitions.scan_states(context.w, topic.id))
+        if records:
+            topics.note_deleted(context.w, topic.name, context.index, records)
 
 
 def count_deletion(context: EntryContext, topic_id: int) -> bool:

@@ -61,6 +61,6 @@ def event_window(asked: Bounded) -> TimeWindow | None:
 
 
 def missed_in_words(missed: int) -> str:
-    """Say that records from a start time on are gone. Their number is an upper bound."""
+    """Say that records from a start time or a cut on are gone. Their number is an upper bound."""
     records = "1 record" if missed == 1 else f"up to {missed:,} records"
-    return f"retention has already removed {records} from the start time on"
+    return f"retention has already removed {records} from the start on (or a deletion of the topic has)"

@@ -66,7 +66,7 @@ def window_of(
         if not asked.start.HasField("offsets") or number in asked.start.offsets.offsets:
             start = window.position(reader, ref, state)
             end = window.stored_stop(reader, ref, state, _SEARCHED_ROWS // topic.partitions)
-        if window.missed:
+        if window.missed and asked.start.HasField("time_us"):
             raise _start_removed(ref, state)
         # A time lies between other records in each partition, so only an offset shows a reversed window.
         if end < start and window.times is None:

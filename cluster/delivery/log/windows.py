@@ -45,7 +45,7 @@ class Window:
         self._start, self._end = start, bus_pb2.Position() if end is None else end
         self._basis: TimeBasis = "record" if times is None else times.basis
         self._now_us = now_us
-        self._missed: dict[PartitionRef, int] = {}
+        self._missed: dict[PartitionRef | str, int] = {}
         self._positions: Lookups[PartitionRef, int] = Lookups()
 
     @classmethod
@@ -67,7 +67,7 @@ class Window:
 
     @property
     def missed(self) -> int:
-        """Return at most how many records retention has removed from a start time on.
+        """Return at most how many records retention or a topic's deletion has removed from the start on.
 
         This covers the partitions that were resolved so far. Every caller must report a number above 0.
         """
@@ -84,6 +84,10 @@ class Window:
         offset = self._offset(reader, ref, state, start)
         if start.HasField("cut") and state.trimmed_at > start.cut.index:
             raise _cut_removed(ref, state)
+        if start.HasField("cut"):
+            deleted_at, records = topics.deleted(reader, ref.topic)
+            if deleted_at > start.cut.index:
+                self._missed[ref.topic] = records
         if offset > state.next_offset:
             raise out_of_range(ref, offset, state.start_offset, state.next_offset)
         if start.HasField("time_us") and state.start_offset and self._starts_in_removed(reader, ref, state):
