@@ -455,6 +455,8 @@ class Engine:
             flush_s += took
             requests.queue_clock.flushed(took, before)
         core.outbox.release(core.term)
+        if flushed:
+            requests.queue_clock.flushes.append(flush_s)
         if flushed and core.leading and core.roster.alone:
             self._again = core.commit_index < journal.durable_index
         if not settings.early_results:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Letter, Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found, settle_step
-from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.cluster.routing.rule import GROUP_PREFIX, Rule
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.route_view import find_route
@@ -45,12 +45,14 @@ class Planned(NamedTuple):
 
     Attributes:
         route: the route that the record went through; empty if the record is a redriven copy.
+        ordered: the copy is addressed to a group that would have handled the record in an order.
     """
 
     found: Found
     target: TopicRow
     record: Plain
     route: str = ""
+    ordered: bool = False
 
     @property
     def partition(self) -> int:
@@ -166,7 +168,8 @@ class Redrive:
         copy = record_format.redriven(
             found.letter, for_group=addressed, target=target.name, keeps_key=keeps_key
         )
-        planned = Planned(found, target, copy)
+        ordered = addressed and group is not None and group.definition.ordering != Ordering.NONE
+        planned = Planned(found, target, copy, ordered=ordered)
         if addressed:
             _check_group_reads(reader, death.group, group, planned, evaluator)
         return planned

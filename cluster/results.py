@@ -127,11 +127,13 @@ class QueueTimes:
         waited_s: waiting times of the oldest operation of each entry, before it was appended, added up.
         entries: how many those are.
         flush_s: the fastest write to the disk lately. Operations wait that long on a broker without load.
+        usual_flush_s: the median of the latest flushes, as a leader or as a follower.
     """
 
     waited_s: float = 0.0
     entries: int = 0
     flush_s: float = 0.0
+    usual_flush_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
+from statistics import median
+
 from holdfast.cluster.results import QueueTimes
 
 #: A minimum is remembered for one to two periods of this many seconds.
@@ -33,13 +36,15 @@ class Fastest:
 class QueueClock:
     """Adds up waiting times; written by the engine's thread, read by any."""
 
-    __slots__ = ("_answer", "_entries", "_flush", "_waited_s")
+    __slots__ = ("_answer", "_entries", "_flush", "_waited_s", "flushes")
 
     def __init__(self) -> None:
         self._waited_s = 0.0
         self._entries = 0
         self._flush = Fastest()
         self._answer = Fastest()
+        #: The seconds of the latest flushes. The zeros keep a few slow flushes at the start from counting.
+        self.flushes = deque([0.0] * 15, maxlen=15)
 
     def appended(self, waited_s: float) -> None:
         """Record how long the oldest operation of a new entry waited."""
@@ -61,4 +66,4 @@ class QueueClock:
         self._flush.add(took_s, now)
 
     def read(self) -> QueueTimes:
-        return QueueTimes(self._waited_s, self._entries, self._flush.read())
+        return QueueTimes(self._waited_s, self._entries, self._flush.read(), median(self.flushes))

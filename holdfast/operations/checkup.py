@@ -12,6 +12,7 @@ from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Su
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
+from holdfast.operations.disks import of_slow_leader
 from holdfast.operations.findings import Expiry, Finding, Space
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
@@ -62,6 +63,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     tokens: list[TokenInfo] = []
     archive: list[Finding] = []
     unseen: list[Finding] = []
+    outages: list[Finding] = []
     if health.leader_id is None:
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     else:
@@ -71,12 +73,14 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
             checks.listed(checks.tokens()),
             checks.listed(checks.archive(health.info.level)),
         )
+        asked = (checks.listed(checks.outage(group)) for group in _suspects(behind, failing, limit))
+        outages = [finding for each in await asyncio.gather(*asked) for finding in each]
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
     space = findings.space_of(health, activity.samples)
     expiry = findings.next_expiry(activity, tokens, now)
     found = [*findings.of_cluster(health, activity, space, expiry, now), *findings.of_replication(health)]
-    found += [*of_sites(health), *archive[:limit]]
+    found += [*of_slow_leader(health), *outages, *of_sites(health), *archive[:limit]]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
@@ -93,6 +97,7 @@ class _Checks:
     def __init__(self, bus: Client, timeout: float | None) -> None:
         self._bus = bus
         self._timeout = timeout
+        self._turn = asyncio.Semaphore(_AT_ONCE)
         self.failures: list[str] = []
 
     async def attempt(self, call: Awaitable[_T]) -> _T | HoldfastError:
@@ -108,11 +113,10 @@ class _Checks:
 
     async def stuck(self, groups: list[str], now: datetime) -> dict[str, StuckRecord]:
         """Return the record that has been stuck longest, for each group in which it needs a person."""
-        turn = asyncio.Semaphore(_AT_ONCE)
 
         async def longest(group: str) -> list[StuckRecord]:
             try:
-                async with turn:
+                async with self._turn:
                     return await self._bus.stuck_records(group, limit=1, timeout=self._timeout)
             except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
                 # The caller may see only the group's lag, which `unseen` reports, or the group was deleted.
@@ -121,6 +125,21 @@ class _Checks:
         answers = await asyncio.gather(*(self.listed(longest(group)) for group in groups))
         pairs = zip(groups, answers, strict=True)
         return {group: record for group, records in pairs for record in records if _needs_person(record, now)}
+
+    async def outage(self, group: str) -> list[Finding]:
+        """Return a finding if most calls of a group fail, or all of its members have paused."""
+        try:
+            async with self._turn:
+                found = await self._bus.diagnose_group(group, timeout=self._timeout)
+        except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
+            return []  # The reasons are those in `stuck`.
+        if not found.failing_share and not (found.bottleneck == "resting" and found.paused_members):
+            return []
+        title, advice = (
+            f"In group {group}, {found.in_words()}",
+            "Check the handler and the services it calls.",
+        )
+        return [Finding("warn", title, advice, ("groups", group), command("group retries", group))]
 
     async def tokens(self) -> list[TokenInfo]:
         """Return all tokens to an administrator, and everybody else's own."""

@@ -64,6 +64,7 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_RECORD: _ClassVar[Bottleneck]
     BOTTLENECK_RESTING: _ClassVar[Bottleneck]
     BOTTLENECK_DELIVERY: _ClassVar[Bottleneck]
+    BOTTLENECK_FAILING: _ClassVar[Bottleneck]
 RESOLUTION_UNSPECIFIED: Resolution
 RESOLUTION_RETRY: Resolution
 RESOLUTION_DEAD_LETTER: Resolution
@@ -105,6 +106,7 @@ BOTTLENECK_TENANT_LIMIT: Bottleneck
 BOTTLENECK_RECORD: Bottleneck
 BOTTLENECK_RESTING: Bottleneck
 BOTTLENECK_DELIVERY: Bottleneck
+BOTTLENECK_FAILING: Bottleneck
 
 class Group(_message.Message):
     __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records")
@@ -453,7 +455,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members")
     BOTTLENECK_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
@@ -465,6 +467,9 @@ class Diagnosis(_message.Message):
     NAME_FIELD_NUMBER: _ClassVar[int]
     HELD_UP_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
+    FAILING_SHARE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -476,7 +481,10 @@ class Diagnosis(_message.Message):
     name: bytes
     held_up: int
     place: RetryPlace
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ...) -> None: ...
+    failing_share: float
+    error: str
+    paused_members: int
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")
@@ -571,20 +579,22 @@ class RedriveRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: bool = ..., per_second: _Optional[int] = ..., limit: _Optional[int] = ..., to: _Optional[str] = ..., force: bool = ...) -> None: ...
 
 class RedriveProgress(_message.Message):
-    __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample")
+    __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample", "out_of_order")
     MATCHED_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
     SAMPLE_FIELD_NUMBER: _ClassVar[int]
+    OUT_OF_ORDER_FIELD_NUMBER: _ClassVar[int]
     matched: int
     redriven: int
     refused: int
     last_error: _errors_pb2.Error
     done: bool
     sample: _containers.RepeatedCompositeFieldContainer[DeadLetter]
-    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
+    out_of_order: bool
+    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., out_of_order: bool = ...) -> None: ...
 
 class DiscardRequest(_message.Message):
     __slots__ = ("topic", "filter", "dry_run", "limit")

@@ -57,3 +57,15 @@ async def test_a_caller_who_cannot_see_a_problem_is_not_told_that_all_is_well(tm
         for name, grants in (("shop", ["publish orders"]), ("nobody", []), *halves):
             found = await titles(await cluster.as_(name, *grants))
             assert f"Only the topics and groups that {name} may see were checked" in found
+
+
+@pytest.mark.slow
+async def test_leaders_and_followers_report_how_long_they_flush(tmp_path):
+    async with three(tmp_path) as (brokers, _), connect(brokers[0].client_address) as bus:
+        await bus.create_topic("orders")
+
+        async def flushes():
+            await bus.publish("orders", b"1")
+            return [it.info and it.info.flush_seconds for it in (await bus.cluster_health()).brokers]
+
+        await eventually(flushes, all)

@@ -140,6 +140,20 @@ async def test_the_key_of_a_diagnosis_needs_consume_on_the_topic(tmp_path):
         await raw.close()
 
 
+async def test_the_error_of_a_diagnosis_needs_consume_on_the_topic(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("pay")
+        await cluster.admin.publish_many("pay", [b"card"] * 3)
+        await cluster.admin.create_group("billing", holdfast.GroupDefinition(topics=["pay"], ordering="none"))
+        watcher = await cluster.as_("watcher", "consume group:billing")
+        async with cluster.admin.join("billing") as member:
+            records = aiter(member)
+            for _ in range(3):
+                await (await anext(records)).nack(delay=600, error="alice")
+            await eventually(lambda: cluster.admin.diagnose_group("billing"), lambda it: it.error == "alice")
+            assert "alice" not in repr(await watcher.diagnose_group("billing"))
+
+
 @pytest.mark.parametrize("call", ["Subscribe", "Receive"])
 async def test_a_member_gets_no_record_of_a_topic_that_its_group_gains(tmp_path, monkeypatch, call):
     # The periodic check of open calls must not be what stops the member.

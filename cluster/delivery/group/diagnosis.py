@@ -17,9 +17,10 @@ from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.group_definition import BY_KEY, Ordering
-from holdfast.storage import archive, partitions
+from holdfast.storage import archive, partitions, retries
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.flow_keys import flow_key
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2
 
@@ -30,6 +31,9 @@ MOST_ROWS = 20_000
 _SAMPLES = 8
 #: Bytes that are shown of a name.
 _SHOWN = 64
+#: Failures of fewer records are blamed on those records, unless they have paused every member.
+_FAILING_RECORDS = 3
+_RECENT_SECONDS = 30.0
 
 
 class _Cause(NamedTuple):
@@ -89,10 +93,31 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
     }
     behind = [place for place in group.state.partitions if waiting[place.key] > 0]
     behind.sort(key=lambda place: -waiting[place.key])
+    found.paused_members = sum(it.paused for it in members)
+    if found.lag and _judge_failures(found, reader, group, now):
+        return found
     if found.waiting and behind:
         judge = _judge_owned if group.state.owned else _judge_shared
         judge(found, reader, group, behind[:MOST_PARTITIONS])
     return found
+
+
+def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, now: float) -> bool:
+    """Write failing calls or paused members into the diagnosis, and tell whether they are the bottleneck."""
+    resting, recent = found.paused_members == found.members, now - _RECENT_SECONDS
+    # A breaker opens after a few failures, which the successes before them would outweigh.
+    calls = group.state.calls.since(now if resting else recent)
+    places = [place for _, place in calls if place]
+    # The errors come from the store, so that an erased record's error is never shown.
+    rows = {at: retries.read(reader, flow_key(group.state.name, *at[:2]), at[2]) for at in places}
+    failed = [place for time, place in calls if place and (time > recent or rows[place])]
+    if 2 * len(failed) > len(calls) and (resting or len(set(failed)) >= _FAILING_RECORDS):
+        errors = Counter(row.errors[-1][1].partition(":")[0] for row in rows.values() if row and row.errors)
+        found.error = errors.most_common(1)[0][0][:_SHOWN] if errors else ""
+        found.bottleneck, found.failing_share = groups_pb2.BOTTLENECK_FAILING, len(places) / len(calls)
+    if resting and found.waiting:
+        found.bottleneck = groups_pb2.BOTTLENECK_RESTING
+    return found.bottleneck != groups_pb2.BOTTLENECK_NONE
 
 
 def _judge_owned(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.events import RecordsHeard
@@ -18,6 +18,7 @@ from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Semantics
 from holdfast.cluster.state.results import error_message
+from holdfast.cluster.state.retry_view import Place
 from holdfast.cluster.state.settle import TRACEBACKS
 from holdfast.errors import (
     FailedPreconditionError,
@@ -73,7 +74,10 @@ class Acks:
             if not message.may_wait or self._state.holds_up_producers:
                 self._settling.end_spacing()
             tally = handler.tally
+            for place in tally.failed:
+                self._state.calls.note(now, failed=place)
             if tally.acked:
+                self._state.calls.note(now, tally.acked)
                 self._state.throughput.note(tally.acked, now)
             if tally.acked or tally.released:
                 self._state.context.tell(RecordsHeard(self._state.name, tally.acked, tally.released))
@@ -107,10 +111,11 @@ class Acks:
 
 @dataclass(slots=True)
 class Tally:
-    """Counts the records that one Settle acked or released."""
+    """Counts the records that one Settle acked or released, and lists those that failed."""
 
     acked: int = 0
     released: int = 0
+    failed: list[Place] = field(default_factory=list)
 
 
 class SettleHandler(NamedTuple):
@@ -236,6 +241,8 @@ class SettleHandler(NamedTuple):
                 receipt,
                 traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
             )
+            if kind == bus_pb2.NACK_KIND_RETRY:
+                self.tally.failed.append((*partition.key, nack.offset))
             partition.failed(nack.offset, self.session)
             self.settling.charge(charge, self.now)
         elif kind == bus_pb2.NACK_KIND_RELEASE:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
+from holdfast.cluster.delivery.group.recent_calls import RecentCalls
 from holdfast.cluster.delivery.group.replaying import NO_OFFER, Replaying
 from holdfast.cluster.delivery.group.throughput import Throughput
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -68,6 +69,7 @@ class GroupState:
         self.rebalance_due = False
         self.outdated = ""
         self.throughput = Throughput()
+        self.calls = RecentCalls()
         self.replay: Replaying | None = None
         self.offer = NO_OFFER
         #: The latest warning to the members, until a call of ``Receive`` takes it.

@@ -80,6 +80,7 @@ class Transactions:
             return False
         if error is None:
             if claim.holder.in_flight:
+                self._state.calls.note(now, claim.holder.in_flight)
                 self._state.throughput.note(claim.holder.in_flight, now)
                 self._state.context.tell(RecordsHeard(self._state.name, claim.holder.in_flight))
             claim.settled()

@@ -80,6 +80,8 @@ async def run_redrive(
         say(f"would redrive {result.matched - result.refused} of {result.matched} dead letters of {topic}")
     else:
         say(f"redriven {result.redriven} of {result.matched} dead letters of {topic}")
+    if result.warning:
+        note(f"warning: {result.warning}")
     if result.refused:
         why = "" if result.last_error is None else f"; the last one: {result.last_error.message}"
         note(f"warning: {result.refused} refused{why}")

@@ -22,6 +22,9 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "records_per_second": found.records_per_second,
         "seconds_per_record": found.seconds_per_record,
         "name": None if found.name is None else readable(found.name),
+        "failing_share": found.failing_share,
+        "error": found.error or None,
+        "paused_members": found.paused_members,
         "held_up": found.held_up,
         "place": found.place and {"topic": topic, "partition": partition, "offset": offset},
     }

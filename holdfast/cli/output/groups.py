@@ -80,12 +80,12 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
         print_json(as_dict(group) | more)
         return
     say(f"{group.name}: {_summary(group)}")
+    if diagnosis is not None:
+        say(diagnosis.in_words(group.definition))
     if group.last_filter_error_at is not None:
         say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
     if group.missed:
         say(f"the group has {group.missed_in_words}")
-    if diagnosis is not None:
-        say(diagnosis.in_words(group.definition))
     if group.members:
         print_table(
             ["MEMBER", "NAME", "KIND", "GRACE", "JOINED"],

@@ -128,6 +128,7 @@ class RedriveResult:
         last_error: why the last of those was refused.
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
+        warning: says that the records reach an ordered group out of order. It is empty otherwise.
     """
 
     matched: int
@@ -136,6 +137,7 @@ class RedriveResult:
     last_error: HoldfastError | None
     done: bool
     sample: tuple[DeadLetter, ...] = ()
+    warning: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,6 +303,7 @@ def from_message(message: groups_pb2.DeadLetter) -> DeadLetter:
 
 
 def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
+    late = "redriven records reach an ordered group late: newer records of their keys may already be handled"
     return RedriveResult(
         progress.matched,
         progress.redriven,
@@ -308,6 +311,7 @@ def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
         from_result(progress.last_error) if progress.HasField("last_error") else None,
         progress.done,
         tuple([from_message(letter) for letter in progress.sample]),
+        late if progress.out_of_order else "",
     )
 
 

@@ -250,6 +250,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         removed=tuple(status.removed),
         unfenced=tuple(status.unfenced),
         configuration_index=status.configuration_index,
+        flush_seconds=status.flush_seconds,
         needs_vacuum=status.needs_vacuum,
         level=max(status.level, 1),
         highest_level=max(status.highest_level, 1),

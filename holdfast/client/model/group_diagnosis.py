@@ -22,6 +22,7 @@ Bottleneck: TypeAlias = Literal[
     "record",
     "resting",
     "delivery",
+    "failing",
     "unknown",
 ]
 
@@ -42,6 +43,7 @@ class GroupDiagnosis:
             * "record": records wait for the one at ``place``, which failed, is parked or takes long.
             * "resting": members ask for no records: they are paused, or a breaker is open.
             * "delivery": records are on their way; if it stays so, brokers or the network are too slow.
+            * "failing": most of the latest calls have failed.
             * "unknown": the broker is of a later release.
         lag: records that are not settled.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
@@ -51,6 +53,9 @@ class GroupDiagnosis:
         name: the first 64 bytes of the key or tenant that has most of the waiting records, if there is one.
         held_up: about how many records wait for ``name`` or ``place``.
         place: topic, partition and offset. For "partitions", it is the partition with the largest lag.
+        failing_share: the share of the latest calls that failed, if failures hold the group up; otherwise 0.
+        error: the most frequent error of those calls, up to its first colon, if it is known.
+        paused_members: the members that have paused delivery, for example because their breaker is open.
     """
 
     group: str
@@ -65,6 +70,9 @@ class GroupDiagnosis:
     name: bytes | None
     held_up: int
     place: tuple[str, int, int] | None
+    failing_share: float = 0.0
+    error: str = ""
+    paused_members: int = 0
 
     @property
     def more_workers_help(self) -> bool:
@@ -77,6 +85,8 @@ class GroupDiagnosis:
         Args:
             definition: the group's, by which tenants are told from keys.
         """
+        if self.failing_share or self.bottleneck == "failing":
+            return _failures(self)
         cause = _cause(self, definition)
         if self.bottleneck in ("none", "no members"):
             return cause
@@ -97,6 +107,7 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_RECORD: "record",
     groups_pb2.BOTTLENECK_RESTING: "resting",
     groups_pb2.BOTTLENECK_DELIVERY: "delivery",
+    groups_pb2.BOTTLENECK_FAILING: "failing",
 }
 
 
@@ -116,7 +127,20 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         name=message.name if message.HasField("name") else None,
         held_up=message.held_up,
         place=(place.topic, place.partition, place.offset) if message.HasField("place") else None,
+        failing_share=message.failing_share,
+        error=message.error,
+        paused_members=message.paused_members,
     )
+
+
+def _failures(found: GroupDiagnosis) -> str:
+    text = "every call fails" if found.failing_share == 1 else f"{found.failing_share:.0%} of the calls fail"
+    text += f" with {readable(found.error.encode())}" if found.error else ""
+    if found.paused_members:
+        text += (
+            f"; an open breaker or a pause stops {found.paused_members} of {counted(found.members, 'worker')}"
+        )
+    return f"{text}; {counted(found.lag, 'record')} {'waits' if found.lag == 1 else 'wait'}"
 
 
 def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:

@@ -549,6 +549,8 @@ class ClusterInfo:
     unfenced: tuple[str, ...] = ()
     #: The log index of the newest change of members. The change is final once ``commit_index`` reaches it.
     configuration_index: int = 0
+    #: The median duration of the broker's latest flushes to its disk, or 0 if it is not known.
+    flush_seconds: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

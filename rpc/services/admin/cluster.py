@@ -81,6 +81,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         data_bytes=usage.used,
         quota_bytes=usage.quota,
         accepting_writes=status.accepting_writes and status.has_room,
+        flush_seconds=status.queue.usual_flush_s,
         joining=status.joining,
         level=status.level.level,
         highest_level=status.level.highest,

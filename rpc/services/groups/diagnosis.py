@@ -32,9 +32,10 @@ class GroupDiagnosisService(Service):
         group = live.groups.get(name)
         with self._store.read() as reader:
             found = diagnose(reader, name, group, live.now)
-        if group is not None and found.HasField("name"):
-            # The name is a key or a header of a record in one of these topics.
+        if group is not None and (found.HasField("name") or found.error):
+            # The name is a key or a header of a record in one of these topics, and an error may quote one.
             topics = {partition.flow.topic for partition in group.state.partitions}
             if not all(self._policy.shows(Need("consume", "topic", topic)) for topic in topics):
                 found.ClearField("name")
+                found.ClearField("error")
         return found

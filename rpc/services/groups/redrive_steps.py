@@ -100,6 +100,7 @@ class RedriveSteps:
             self.refuse(1, outcome)
             return False
         self._planned[found] = outcome
+        self.progress.out_of_order |= outcome.ordered
         return True
 
     def _new_redrive(self) -> Redrive:

@@ -1,0 +1,114 @@
+"""During an incident, diagnoses, findings and warnings name the cause."""
+
+from dataclasses import replace
+
+import pytest
+
+import holdfast
+from holdfast import Breaker, GroupDefinition, Retry
+from holdfast.operations.checkup import check_up
+from holdfast.operations.disks import of_slow_leader
+from holdfast.testing import TestBus
+
+
+@pytest.fixture
+async def world():
+    bus = holdfast.connect("broker.invalid:7450")
+    async with TestBus(bus) as test, bus:
+        await bus.create_topic("orders", partitions=2)
+        yield test, bus
+
+
+@pytest.mark.parametrize(
+    ("bad", "breaker", "seconds", "cause"),
+    [
+        (12, None, 40, "every call fails with ConnectionError; 12 records wait"),
+        (
+            12,
+            Breaker(failures=3, rest=60),
+            1,
+            "ConnectionError; an open breaker or a pause stops 1 of 1 worker",
+        ),
+        (1, None, 40, "has been stuck in ledger"),
+    ],
+)
+async def test_the_first_finding_is_the_cause_and_ends_with_it(world, bad, breaker, seconds, cause):
+    test, bus = world
+    down = False
+
+    @test.subscriber("orders", group="ledger", ordering="key", retry=Retry(maximum=20), breaker=breaker)
+    async def book(order: int) -> None:
+        if down:
+            raise ConnectionError(f"no database for {order}")
+
+    await bus.publish_many("orders", list(range(50)))
+    await test.settle()
+    down = True
+    await bus.publish_many("orders", list(range(bad)), list(range(bad)))
+    await test.advance(seconds)
+    assert cause in (await check_up(bus, limit=3)).findings[0].title
+    assert not (await bus.diagnose_group("ledger")).more_workers_help
+    down = False
+    await test.advance(70)
+    assert (await check_up(bus, limit=3)).findings == []
+
+
+async def test_a_few_failures_among_successes_are_no_outage(world):
+    test, bus = world
+
+    @test.subscriber("orders", group="ledger", ordering="none")
+    async def book(order: int) -> None:
+        if order % 10 == 9:
+            raise KeyError(order)
+
+    await bus.publish_many("orders", list(range(50)))
+    await test.advance(2)
+    assert (await bus.diagnose_group("ledger")).bottleneck == "record"
+
+
+@pytest.mark.parametrize(
+    ("leader", "other", "role", "found"),
+    [
+        (0.25, 0.002, "follower", 1),
+        (0.25, 0.2, "follower", 0),
+        (0.02, 0.001, "follower", 0),
+        (0.25, 0, "follower", 0),
+        (0.25, 0.002, "standby", 0),
+    ],
+)
+async def test_a_slow_leader_is_named_if_a_faster_broker_can_lead(world, leader, other, role, found):
+    health = await world[1].cluster_health()
+    first = replace(health.brokers[0], info=replace(health.info, flush_seconds=leader))
+    second = replace(
+        first, node_id="b", role=role, info=replace(health.info, node_id="b", flush_seconds=other)
+    )
+    findings = of_slow_leader(replace(health, info=first.info, brokers=(first, second)))
+    assert [it.command for it in findings] == ["holdfast cluster lead b"] * found
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition", "none"])
+async def test_a_redrive_into_an_ordered_group_warns(world, ordering):
+    _, bus = world
+    await bus.create_topic("dead")
+    await bus.create_group(
+        "ledger", GroupDefinition(topics=["orders"], ordering=ordering, dead_letter="dead")
+    )
+    await bus.publish("orders", b"1", key="a")
+    async with bus.join("ledger") as member:
+        await (await anext(aiter(member))).reject("no")
+    for dry_run in (True, False):
+        result = await bus.redrive_dead_letters("dead", dry_run=dry_run)
+        assert (result.matched, "newer records" in result.warning) == (1, ordering != "none")
+
+
+@pytest.mark.parametrize("topics", ["orders", ["orders"]])
+async def test_a_replay_warns_if_its_topic_was_deleted_after_its_cut(world, topics, caplog):
+    _, bus = world
+    before = await bus.cut()
+    await bus.publish_many("orders", [1, 2, 3])
+    await bus.delete_topic("orders")
+    after = await bus.cut()
+    await bus.create_topic("orders", partitions=2)
+    for cut in (after, before):
+        assert [record async for record in bus.replay(topics, start=cut, end=after)] == []
+        assert ("up to 3 records" in caplog.text) == (cut is before)
