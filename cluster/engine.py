@@ -537,13 +537,15 @@ class Engine:
         requests.room = usage.room(reserve)
         if requests.room >= requests.refused_bytes:
             requests.refused_bytes = 0
-        requests.storage_full = full or self.core.quorum_is_full()
+        self.core.quorum_full = self.core.quorum_is_full()
+        requests.storage_full = full or self.core.quorum_full
         if full != self._full:
             self._full = full
             if self._emit is not None:
                 self._emit(events.StorageFull(full, usage.used, usage.quota, usage.disk_free))
         follower_reserve = settings.follower_reserve
         self.core.room = usage.room(follower_reserve)
+        self.core.disk_room = usage.disk_room(follower_reserve // 4)
         requests.spare = self.core.room - requests.room
         self.core.no_room = not usage.has_room(
             follower_reserve + follower_reserve // 8 if self.core.no_room else follower_reserve

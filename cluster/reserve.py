@@ -1,17 +1,23 @@
-"""Decides how much of a full broker's reserve the operations that free space may use.
+"""Decides how much of a full broker's reserve each operation may use.
 
-These operations write before they free anything. They share the *spare* bytes: those between the point at
-which the leader refuses publishes and the point at which followers refuse the log. The last quarter is left
-to acknowledgements and deletions. Moves get the largest part, because the other two depend on them.
+Operations share the *spare* bytes: those between the point at which the leader refuses publishes and the
+point at which followers refuse the log. Moves get the largest part, because measuring and compaction depend
+on them. Deletions, and what groups need to read and acknowledge, are never refused.
 """
 
 from __future__ import annotations
 
-from holdfast.cluster.commands import check_op, frees_space
+from holdfast.cluster.commands import check_op, encode_op, frees_space
+from holdfast.v1 import log_pb2
 
 _MOVE_SHARE = 3 / 4
 _MEASURE_SHARE = 1 / 2
 _COMPACTION_SHARE = 3 / 8
+_FAILURE_SHARE = 1 / 4
+_GROWTH_SHARE = 1 / 2
+#: These operations add rows, and nobody needs them to empty a cluster. A transaction stores its result.
+_GROWING = frozenset(("create_topic", "set_schema", "set_schedule", "set_route", "start_replay", "transact"))
+_NO_TRACEBACK = "(not stored: the brokers were full)"
 
 
 def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool) -> bool:
@@ -21,12 +27,29 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         missing: the bytes of the reserve that would be in use after the operation.
         others_fuller: the followers are full although the leader is not, so their spare bytes are not known.
     """
-    if not frees_space(framed):
-        return True
     op = check_op(framed)
+    if not frees_space(framed):
+        op = op.audited.op if op.HasField("audited") else op
+        if _failures(op):
+            return not others_fuller and missing <= _FAILURE_SHARE * spare
+        grows = op.WhichOneof("op") in _GROWING
+        return not grows or (not others_fuller and missing <= _GROWTH_SHARE * spare)
     if op.HasField("measure"):
         return missing <= _MEASURE_SHARE * spare
     if not op.rewrite.compaction:
         return missing <= _MOVE_SHARE * spare
     # A move frees more than it writes. A compacted batch only takes more space while its old entry stays.
     return not others_fuller and missing <= _COMPACTION_SHARE * spare
+
+
+def without_tracebacks(framed: bytes) -> bytes:
+    """Replace the tracebacks in an operation that carries no records, as they are most of its size."""
+    op = check_op(framed)
+    traced = [item for item in _failures(op) if item.traceback]
+    for item in traced:
+        item.traceback = _NO_TRACEBACK
+    return encode_op(op) if traced else framed
+
+
+def _failures(op: log_pb2.Op) -> list[log_pb2.RetryItem]:
+    return [item for flow in op.settle.flows for item in flow.retries]

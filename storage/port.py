@@ -148,8 +148,11 @@ class Usage:
         of pages, and may not find one among the holes. For the same reason half
         of the reserve has to be free on the disk itself.
         """
-        disk = min(self.disk_free + self.reusable // 2 - reserve, self.disk_free - reserve // 2)
-        return min(self.quota - self.used - reserve, disk)
+        return min(self.quota - self.used - reserve, self.disk_room(reserve))
+
+    def disk_room(self, reserve: int) -> int:
+        """Return the room after ``reserve`` as ``room`` does, but ignore the quota."""
+        return min(self.disk_free + self.reusable // 2 - reserve, self.disk_free - reserve // 2)
 
     def has_room(self, reserve: int) -> bool:
         """Tell whether ``reserve`` more bytes fit both the quota and the disk; see ``room``."""

@@ -124,7 +124,7 @@ class Applying(RaftParts):
 
         A broker that refuses records may have no such turns, so it trims while it has the space to write.
         """
-        if not self.store.dirty and (self.no_room or not self.storage_low):
+        if not self.store.dirty and (self.disk_room < 0 or not self.storage_low):
             return
         journal = self.journal
         limit = self.settings.trim_rows_per_turn

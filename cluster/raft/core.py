@@ -131,8 +131,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.pre_vote = PreVote(settings, rng)
         #: The result of the engine's last check of free space; see ``RaftState``.
         self.no_room = False
-        self.storage_low = False
-        self.room = 1 << 62
+        self.storage_low = self.quorum_full = False
+        self.room = self.disk_room = 1 << 62
         #: This is set when an event may need a tick. The engine clears it.
         self.stirred = True
         self.touched: set[tuple[int, int]] = set()

@@ -51,9 +51,13 @@ class Following(RaftParts):
         no_room = False
         if verdict.entries and verdict.success:
             size = ENTRY_OVERHEAD + sum(len(command.data) for command, _, _ in verdict.entries)
-            no_room = self.no_room or size > self.room
+            # A refused entry holds up every deletion behind it. Only a follower that has told the leader
+            # that it is full, and that the leader can do without, may therefore keep its reserve.
+            needed = append.quorum_full or not self.storage_low
+            no_room = size > self.disk_room if needed else self.no_room or size > self.room
             if not no_room:
                 self.room -= size
+                self.disk_room -= size
         if no_room:
             # Refuse the entries for lack of space, but still accept the leader and its commit index.
             verdict.entries = []

@@ -23,7 +23,7 @@ from holdfast.cluster.raft.queue_times import QueueClock
 from holdfast.cluster.raft.read_requests import ReadRequests
 from holdfast.cluster.raft.reads import Read, ReadBarriers
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.cluster.reserve import fits_reserve
+from holdfast.cluster.reserve import fits_reserve, without_tracebacks
 from holdfast.cluster.results import Completed
 from holdfast.errors import (
     DeadlineExceededError,
@@ -164,17 +164,18 @@ class Requests:
                     self._answers.fail(proposal, self._answers.no_leader())
                     continue
                 cost = length + _OP_OVERHEAD
-                if (cost > self.room or self.storage_full) and not self._fits_reserve(proposal.op, cost):
+                op = self._fit_reserve(proposal.op) if cost > self.room or self.storage_full else proposal.op
+                if op is None:
                     # Refuse all records until the next check of space, so that later ones cannot overtake
                     # this one.
                     self.storage_full = True
                     self.refused_bytes = max(self.refused_bytes, cost)
                     self._answers.fail(proposal, _full())
                     continue
-                self.room -= cost
-                ops.append(proposal.op)
+                self.room -= len(op) + _OP_OVERHEAD
+                ops.append(op)
                 batch.append(proposal)
-                size += length
+                size += len(op)
             first = batch[0] if batch else None
             if first is None:
                 return
@@ -194,11 +195,14 @@ class Requests:
             self.appended_ops += len(ops)
             budget -= size
 
-    def _fits_reserve(self, op: bytes, cost: int) -> bool:
+    def _fit_reserve(self, op: bytes) -> bytes | None:
+        """Return an operation as a full leader appends it, or None if the leader refuses it."""
         if carries_batches(op):
-            return False
+            return None
+        op = without_tracebacks(op)
+        missing = len(op) + _OP_OVERHEAD - self.room
         others_fuller = self.room > self.spare // 2 and self._core.quorum_is_full()
-        return fits_reserve(op, cost - self.room, self.spare, others_fuller=others_fuller)
+        return op if fits_reserve(op, missing, self.spare, others_fuller=others_fuller) else None
 
     def _stamp(self) -> int:
         """Return the time of an entry made now, in microseconds; report a jump of the wall clock.

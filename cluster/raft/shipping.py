@@ -211,6 +211,7 @@ class Shipper:
             entries=entries,
             apart=apart,
         )
+        frame.append.quorum_full = core.quorum_full
         commands = [entry[0].data for entry in entries] if apart else ()
         return _Made(frame, commands, entries[-1][1], size + 32 * len(entries))
 

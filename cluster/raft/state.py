@@ -72,6 +72,10 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     no_room: bool
     storage_low: bool
     room: int
+    #: The bytes that the disk can still take safely, whatever the quota says.
+    disk_room: int
+    #: This leader refuses records, because too many of its followers are full.
+    quorum_full: bool
     stirred: bool
     touched: set[tuple[int, int]]
     groups_changed: set[str]

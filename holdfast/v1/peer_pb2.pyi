@@ -110,7 +110,7 @@ class LogEntry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., command: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
-    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index")
+    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full")
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +118,7 @@ class AppendEntries(_message.Message):
     ROUND_FIELD_NUMBER: _ClassVar[int]
     PAUSE_MS_FIELD_NUMBER: _ClassVar[int]
     STANDBY_INDEX_FIELD_NUMBER: _ClassVar[int]
+    QUORUM_FULL_FIELD_NUMBER: _ClassVar[int]
     prev_index: int
     prev_term: int
     commit_index: int
@@ -125,7 +126,8 @@ class AppendEntries(_message.Message):
     round: int
     pause_ms: int
     standby_index: int
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ...) -> None: ...
+    quorum_full: bool
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ...) -> None: ...
 
 class AppendReply(_message.Message):
     __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index")

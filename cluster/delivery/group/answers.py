@@ -163,6 +163,8 @@ class Answers:
             if no_room and it is not None:
                 self._dead_lettering.wait_for_room(it.charges)
             self.settling.failed(now, no_room=no_room)
+            if no_room and it is not None and not it.has_letters:
+                self._progress.retry_unstored(now)
             return
         if kind is Kind.RESHAPE:
             self.state.rebalance.ended()

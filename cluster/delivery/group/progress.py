@@ -14,9 +14,10 @@ from holdfast.cluster.delivery.partition.flow_events import Trimmed
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.group_definition import backoff_ms
 from holdfast.cluster.state.group_view import stored
 from holdfast.common.missed import recent_loss_in_words
-from holdfast.errors import HoldfastError, LimitExceededError
+from holdfast.errors import HoldfastError, LimitExceededError, StorageFullError
 from holdfast.storage import groups, partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
@@ -25,6 +26,9 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 #: A group that keeps losing records warns its members at most once in this time.
 _WARN_EVERY_US = 60_000_000
+#: A failure waits at least so many seconds for room on the disks, before its record is retried without it.
+_ROOM_WAIT = 5.0
+_RETRIED = (log_pb2.RETRY_CAUSE_NACK, log_pb2.RETRY_CAUSE_EXPIRED, log_pb2.RETRY_CAUSE_LOST)
 
 
 class Progress:
@@ -37,6 +41,7 @@ class Progress:
         #: A heap: when records that wait are due.
         self._dues: list[tuple[int, PartitionKey]] = []
         self._due_at: tuple[int, float] | None = None
+        self._warns_of_room_at = 0.0
 
     # -- leases and attempts ------------------------------------------------
 
@@ -96,6 +101,29 @@ class Progress:
                 heappush(self._dues, (row.due_us, partition.key))
         charge.lose(error)
         self._notifications.wake()
+
+    def retry_unstored(self, now: float) -> None:
+        """Redeliver the due records whose failures find no room, so that a full cluster can still drain."""
+        error = StorageFullError("the brokers are full; retries are slowed, and failures may not count")
+        if now >= self._warns_of_room_at:
+            self._warns_of_room_at = now + _WARN_EVERY_US / 1_000_000
+            self._state.warn_members(bus_pb2.Notice(reason=error.reason, text=error.message))
+
+        def has_waited(charge: Charge) -> bool:
+            if charge.refused_at is None:
+                charge.refused_at = now
+            waited, partition = now - charge.refused_at, self._state.partitions.get(charge.key)
+            if waited < _ROOM_WAIT or charge.dead or charge.cause not in _RETRIED or partition is None:
+                return False
+            charge.lose(error)  # The member must not wait for its answer as long as the record waits.
+            delay_ms, row = charge.delay_ms, partition.flow.retrying.get(charge.offset)
+            if delay_ms is None:
+                attempts = 1 if row is None else row.attempts + 1
+                delay_ms = backoff_ms(self._state.definition, b"%d" % charge.offset, attempts)
+            return waited * 1000 >= delay_ms
+
+        for charge in self._settling.take_charges(has_waited):
+            self.uncharge(charge, error)
 
     # -- retention ----------------------------------------------------------
 

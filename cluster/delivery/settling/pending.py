@@ -58,6 +58,8 @@ class Charge:
     #: The filter failed on the record. The charge is never undone, because the record would be delivered.
     by_filter: bool = False
     traceback: str = ""
+    #: When the charge first had to wait for room on the disks.
+    refused_at: float | None = None
 
     def end(self) -> None:
         """Release the receipt, because the charge is durable or no longer needed."""

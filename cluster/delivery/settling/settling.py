@@ -110,6 +110,7 @@ class Settling:
         self._pause = FIRST_PAUSE
         self._not_before = 0.0
         self._no_room_until = 0.0
+        self._no_charges_until = 0.0
         self._held = 0  # charges that wait for room, or for their records to be repaired
         self._cold = 0  # The charges whose records are being fetched from the archive.
 
@@ -189,10 +190,11 @@ class Settling:
             charge.lose(error)
         self._restart(self.waiting_since)
 
-    def take_charges(self) -> list[Charge]:
-        """Remove and return the queued charges that can be undone."""
-        taken = [charge for charge in self._charges if not charge.by_filter]
-        self._charges = [charge for charge in self._charges if charge.by_filter]
+    def take_charges(self, wanted: Callable[[Charge], bool] = lambda _: True) -> list[Charge]:
+        """Remove and return the queued charges that can be undone, and are ``wanted``."""
+        taken = [charge for charge in self._charges if not charge.by_filter and wanted(charge)]
+        gone = set(taken)
+        self._charges = [charge for charge in self._charges if charge not in gone]
         self._restart(self.waiting_since)
         return taken
 
@@ -230,7 +232,7 @@ class Settling:
             at = max(at, self._spaced_until)
         if not self._portions and len(self._charges) <= self._held + self._cold:
             at = max(at, self.waiting_since + _FETCH_PAUSE if self._cold else self._no_room_until)
-        return at
+        return at if self._portions else max(at, self._no_charges_until)
 
     def end_spacing(self) -> None:
         """Limit the wait of queued changes to the usual delay, because somebody waits for them after all."""
@@ -327,6 +329,8 @@ class Settling:
     def _take_charges(
         self, skip: Container[PartitionKey], make_letter: MakeLetter, now: float
     ) -> list[tuple[Charge, DeadLetter | None]]:
+        if now < self._no_charges_until:
+            return []
         room = self._limits.max_dead_bytes
         taken: list[tuple[Charge, DeadLetter | None]] = []
         kept: list[Charge] = []
@@ -392,12 +396,14 @@ class Settling:
         """Queue the changes of an operation that was not applied again, with a backoff.
 
         Args:
-            no_room: on the disk, for dead letters. For a while they are left out; all else goes on.
+            no_room: on the disk, for its dead letters or else its charges. They wait, and acks go on.
         """
         it = self._end()
         self._want_again(it.portions, it.charges, it.began)
         if no_room and it.has_letters:
             self._no_room_until = now + self._pause
+        elif no_room and it.charges:
+            self._no_charges_until = now + LONGEST_PAUSE
         else:
             self._not_before = now + self._pause
         self._pause = min(self._pause * 2, LONGEST_PAUSE)

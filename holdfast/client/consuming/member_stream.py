@@ -333,6 +333,7 @@ class MemberStream(GroupStream):
             "DELETION_SKIPPED",
             "START_REMOVED",
             "RECORDS_MISSED",
+            "STORAGE_FULL",
         ):
             logger.warning("group %s: %s", self._hello.group, response.notice.text)
         elif kind == "replay":

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from holdfast.cluster.delivery.events import DeliveryPaused
+from holdfast.cluster.reserve import fits_reserve
 from holdfast.errors import LimitExceededError, StorageFullError
 from holdfast.v1 import bus_pb2
 
@@ -207,3 +208,29 @@ def test_charges_that_are_taken_back_need_no_room() -> None:
     a.world.step(LimitExceededError("too many failed records")) if a.world.queue else None
     a.world.settle_down()
     assert pauses(a)[-1] == GOES_ON
+
+
+@pytest.mark.parametrize(("delay_ms", "waits"), [(1, 5), (20_000, 20)])
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+def test_a_failure_without_room_holds_up_no_ack_and_is_retried_when_due(ordering, delay_ms, waits) -> None:
+    a = one(ordering)
+    world = a.world
+    world.publish("t", 0, b"1", b"2")
+    world.run()
+
+    def stay_full(seconds: float) -> None:
+        for _ in range(int(seconds * 10)):
+            world.advance(0.1, running=False)
+            while world.queue:
+                fits = fits_reserve(world.queue[0][0], missing=1, spare=1, others_fuller=False)
+                world.step("applied" if fits else StorageFullError("no room"))
+            a.pump()
+
+    nack, ack = a.nack(A, delay_ms=delay_ms), a.ack(B)
+    stay_full(0.5)
+    assert a.settled() == {ack: []}
+    stay_full(waits - 0.5)
+    assert a.seen == [A, B]
+    stay_full(2)
+    assert a.seen == [A, B, A]
+    assert a.settled()[nack] == [(0, 0, "STORAGE_FULL")]

@@ -8,7 +8,7 @@ from holdfast.chaos.sim import SimCluster, SimNode
 from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.disk import EMPTY_DISK
 from holdfast.cluster import events
-from holdfast.cluster.commands import encode_audited, encode_op
+from holdfast.cluster.commands import decode_entry, encode_audited, encode_op
 from holdfast.errors import StorageFullError
 from holdfast.v1 import log_pb2
 
@@ -111,14 +111,15 @@ def test_a_change_and_its_record_may_use_the_reserve() -> None:
 @pytest.mark.parametrize(
     ("leader_free", "taken"),
     [
-        (250, "move measure compaction"),
-        (200, "move measure"),
+        (250, "move measure compaction topic failure"),
+        (215, "move measure compaction topic"),
+        (200, "move measure topic"),
         (170, "move"),
         (150, ""),
         (999, "move measure"),
     ],
 )
-def test_work_that_frees_space_stops_before_followers_refuse_the_log(leader_free, taken):
+def test_work_that_takes_space_stops_before_followers_refuse_the_log(leader_free, taken):
     """Publishes stop at 256 MiB of free space, and followers at 128 MiB."""
     sim = SimCluster(3, seed=5)
     leader = sim.elect()
@@ -128,6 +129,8 @@ def test_work_that_frees_space_stops_before_followers_refuse_the_log(leader_free
     leader.store.disk_free = leader_free << 20
     sim.run_for(1.0)
     ops = {
+        "failure": encode_op(log_pb2.Op(settle={"flows": [{"retries": [{"error": "down"}]}]})),
+        "topic": encode_audited(log_pb2.Op(create_topic={"name": "t"}), b"who", 0),
         "move": encode_op(log_pb2.Op(rewrite={"on_full_disk": True}), [b"batch"]),
         "measure": encode_op(log_pb2.Op(measure={"below": 1})),
         "compaction": encode_op(log_pb2.Op(rewrite={"on_full_disk": True, "compaction": True}), [b"batch"]),
@@ -137,3 +140,20 @@ def test_work_that_frees_space_stops_before_followers_refuse_the_log(leader_free
         leader.engine.propose(framed, call, sim.world.now + 5.0)
         assert sim.run_until(lambda call=call: call.done is not None, 6.0)
         assert (call.error and call.error.reason) == (None if name in taken else "STORAGE_FULL"), name
+
+
+@pytest.mark.parametrize(
+    ("free_mib", "stored"), [(999, "line 7"), (250, "(not stored: the brokers were full)")]
+)
+def test_a_full_leader_stores_an_error_without_its_traceback(free_mib, stored, monkeypatch):
+    sim = SimCluster(1, seed=5)
+    leader = sim.elect()
+    leader.store.disk_free = free_mib << 20
+    sim.run_for(1.0)
+    entries, append = [], leader.engine.core.append
+    monkeypatch.setattr(leader.engine.core, "append", lambda entry: entries.append(entry) or append(entry))
+    op = log_pb2.Op(settle={"flows": [{"retries": [{"error": "down", "traceback": "line 7"}]}]})
+    leader.engine.propose(encode_op(op), SimCall(b"", leader.node_id, sim.world.now), sim.world.now + 5.0)
+    assert sim.run_until(lambda: bool(entries), 6.0)
+    [item] = decode_entry(entries[0])[1][0].op.settle.flows[0].retries
+    assert (item.error, item.traceback) == ("down", stored)

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import random
+from collections import Counter
 
 import pytest
 
@@ -120,3 +121,63 @@ def test_compaction_frees_space_although_every_batch_keeps_a_record(stage, parti
     written = play(stage, before)
     assert shrinks_to(stage, 5.5 * MIB)
     play(stage, after)
+
+
+@pytest.mark.parametrize("shrunk", ["all", "followers"])
+def test_a_cluster_far_over_its_quota_deletes_a_topic_behind_a_refused_publish(stage, shrunk):
+    async def story(bus):
+        for topic in "history", "orders":
+            await bus.create_topic(topic)
+        for n in range(70):
+            await bus.publish("history", random.Random(n).randbytes(100_000))
+        for node in stage.sim.nodes.values() if shrunk == "all" else stage.sim.followers():
+            node.store._quota = 6 * MIB
+        # This record enters the log before the leader hears that its followers are full.
+        in_flight = asyncio.ensure_future(bus.publish("orders", b"first", timeout=60))
+        await asyncio.sleep(2)
+        assert not stage.sim.leader().engine.status().accepting_writes
+        await bus.delete_topic("history")
+        await in_flight
+        await bus.publish("orders", b"second")
+
+    play(stage, story)
+    assert shrinks_to(stage, MIB)
+
+
+def test_failures_keep_to_their_share_and_the_backlog_drains_while_the_cluster_is_full(stage, caplog):
+    records, handled, calls, is_down = 300, set(), Counter(), True
+
+    async def story(bus):
+        nonlocal is_down
+        for topic in "history", "payments":
+            await bus.create_topic(topic, partitions=1)
+        await bus.publish_many("payments", [b"%d" % n for n in range(records)])
+        await fill(bus, lambda _: [("history", None, 100_000)])
+        used = stage.sim.leader().store.usage().used
+        for node in stage.sim.nodes.values():
+            # This leaves 50,000 bytes of the failures' share, which is half a MiB.
+            node.store._quota = used + ENGINE.storage_reserve - MIB // 2 + 50_000
+
+        @bus.subscriber("payments", group="ledger", ordering="none", concurrency=64)
+        async def book(payment: bytes) -> None:
+            calls[payment] += 1
+            if is_down and int(payment) % 10:
+                raise ConnectionError("the database is down " * 70)
+            handled.add(payment)
+
+        worker = asyncio.ensure_future(bus.run())
+        await asyncio.sleep(12)
+        assert len(handled) == records // 10
+        assert max(calls.values()) <= 4
+        assert all(node.store.usage().used < used + 150_000 for node in stage.sim.nodes.values())
+        is_down = False
+        await asyncio.sleep(8)
+        assert len(handled) == records
+        assert [each.records for each in await bus.lag("ledger")] == [0]
+        worker.cancel()
+        await asyncio.wait([worker])
+        await bus.delete_topic("history")
+
+    play(stage, story)
+    assert shrinks_to(stage, MIB)
+    assert "the brokers are full" in caplog.text
