@@ -367,22 +367,26 @@ class RestoreResponse(_message.Message):
     def __init__(self, records: _Optional[int] = ..., filtered: _Optional[int] = ...) -> None: ...
 
 class ResolveRecordRequest(_message.Message):
-    __slots__ = ("group", "place", "resolution", "replay")
+    __slots__ = ("group", "place", "resolution", "replay", "more_offsets")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
     RESOLUTION_FIELD_NUMBER: _ClassVar[int]
     REPLAY_FIELD_NUMBER: _ClassVar[int]
+    MORE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     group: str
     place: RetryPlace
     resolution: Resolution
     replay: str
-    def __init__(self, group: _Optional[str] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., resolution: _Optional[_Union[Resolution, str]] = ..., replay: _Optional[str] = ...) -> None: ...
+    more_offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, group: _Optional[str] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., resolution: _Optional[_Union[Resolution, str]] = ..., replay: _Optional[str] = ..., more_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ResolveRecordResponse(_message.Message):
-    __slots__ = ("member",)
+    __slots__ = ("member", "more_members")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
+    MORE_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     member: str
-    def __init__(self, member: _Optional[str] = ...) -> None: ...
+    more_members: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, member: _Optional[str] = ..., more_members: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FindRecordRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "idempotency_key")

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from holdfast import Nack, connect_sync
+from holdfast import connect_sync
 from holdfast.client.model.groups import GroupDefinition
 
 from .conftest import Holdfast, environment
@@ -252,20 +252,3 @@ def test_why_nothing_comes_is_said(holdfast: Holdfast, endpoint: str) -> None:
     assert done.stdout == ""
     (line,) = done.stderr.splitlines()
     assert line.startswith("holdfast: stuck[0] is paused: offset 0 is parked")
-
-
-@pytest.mark.slow
-def test_discard_takes_all_records_of_one_error(holdfast: Holdfast, endpoint: str) -> None:
-    errors = ["KeyError: 'a'", "KeyError: 'b'", "OSError: no KeyError"]
-    with connect_sync(endpoint) as bus:
-        bus.create_topic("by-error", partitions=1)
-        bus.create_group("by-error", GroupDefinition(topics=["by-error"], ordering="none"))
-        for error in errors:
-            bus.publish("by-error", b"x")
-            (record,) = bus.receive("by-error", wait=10)
-            bus.settle(nacks=[Nack(record.token, delay=600, error=error)])
-        discard = ("discard", "by-error", "--error", "KeyError")
-        assert "settles 2 records" in holdfast("group", *discard, status=2).stderr
-        assert "either PLACE or" in holdfast("group", *discard, "by-error[0]@2", "--yes", status=2).stderr
-        assert _json(holdfast, *discard, "--yes") == {"records": 2, "held": 0}
-        assert [it.offset for it in bus.retries("by-error")] == [2]

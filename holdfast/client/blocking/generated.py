@@ -1061,6 +1061,15 @@ class BlockingCalls:
         """
         self._inner.run(self._client.report_outbox(table, topic, rows, timeout=timeout))
 
+    def resolve_records(
+        self,
+        group: str,
+        records: Iterable[RetryingRecord],
+        action: Literal["retry", "dead-letter", "discard"],
+    ) -> list[Resolved]:
+        """Act on many items of ``retries`` in steps, and skip settled ones. An error keeps earlier steps."""
+        return self._inner.run(self._client.resolve_records(group, records, action))
+
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
     def restore(
         self,

@@ -1,9 +1,13 @@
-"""Retries, dead-letters or discards one stuck record."""
+"""Retries, dead-letters or discards stuck records."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Literal
+
 from holdfast.client.calls.base import Calls
-from holdfast.client.model.groups import RecordPlace, Resolved, to_place
+from holdfast.client.model.groups import RecordPlace, Resolved, RetryingRecord, to_place
 from holdfast.client.model.monitoring import StuckRecord
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
@@ -12,13 +16,14 @@ from holdfast.errors import AlreadySettledError, InvalidArgumentError
 from holdfast.text.places import parse_place
 from holdfast.v1 import groups_pb2
 
+_MAX_MORE = 250
 _RESOLVE: Method[groups_pb2.ResolveRecordRequest, groups_pb2.ResolveRecordResponse] = Method(
     "Groups", "ResolveRecord", groups_pb2.ResolveRecordResponse
 )
 
 
 class ResolvingCalls(Calls):
-    """Acts on one record that has failed, is parked, or is held by a worker."""
+    """Acts on records that have failed, are parked, or are held by a worker."""
 
     async def retry_record(
         self,
@@ -69,6 +74,25 @@ class ResolvingCalls(Calls):
     ) -> Resolved:
         """Settle a stuck record without handling it. See ``retry_record`` for the arguments and errors."""
         return await self._resolve(group, place, groups_pb2.RESOLUTION_DISCARD, replay, timeout)
+
+    async def resolve_records(
+        self,
+        group: str,
+        records: Iterable[RetryingRecord],
+        action: Literal["retry", "dead-letter", "discard"],
+    ) -> list[Resolved]:
+        """Act on many items of ``retries`` in steps, and skip settled ones. An error keeps earlier steps."""
+        resolution = "RESOLUTION_" + action.upper().replace("-", "_")
+        places, done = sorted({(it.topic, it.partition, it.offset) for it in records}), list[Resolved]()
+        while places:
+            first = places.pop(0)
+            ask = groups_pb2.ResolveRecordRequest(group=group, place=to_place(first), resolution=resolution)
+            ask.more_offsets.extend(it[2] for it in places[:_MAX_MORE] if it[:2] == first[:2])
+            with suppress(AlreadySettledError):
+                answer = await self._connected.call(_RESOLVE, ask, None)
+                done += [Resolved(member or None) for member in (answer.member, *answer.more_members)]
+                del places[: len(answer.more_members)]
+        return done
 
     async def _resolve(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -11,9 +12,8 @@ from datetime import UTC, datetime
 from fastapi import APIRouter, Request, Response
 from fastapi.responses import PlainTextResponse
 
-from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult
+from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult, RetryingRecord
 from holdfast.errors import FailedPreconditionError
-from holdfast.operations.by_error import last_error, pattern_of
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
@@ -36,6 +36,8 @@ _MAX_CAUSES = 20
 #: The rate that the form proposes, in records per second.
 _FIRST_RATE = 100
 _PROGRESS_SECONDS = 0.25
+#: Quoted texts and words with digits differ from record to record. A status code tells errors apart.
+_DETAILS = re.compile(r"""((?:HTTP|status|answered|Errno) \d+)|'[^']*'|"[^"]*"|[\w-]*\d[\w-]*""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +59,8 @@ def causes_of(letters: Iterable[DeadLetter]) -> list[Cause]:
     """Group dead letters by their last error, the most frequent first."""
     alike: dict[tuple[str, str], list[tuple[str, datetime]]] = {}
     for letter in letters:
-        error = last_error(letter)
-        alike.setdefault((letter.group, pattern_of(error)), []).append((error, letter.dead_at))
+        error = _last_error(letter)
+        alike.setdefault((letter.group, pattern_of(letter)), []).append((error, letter.dead_at))
     causes = [
         Cause(
             group,
@@ -70,6 +72,15 @@ def causes_of(letters: Iterable[DeadLetter]) -> list[Cause]:
         for (group, _), each in alike.items()
     ]
     return sorted(causes, key=lambda cause: -cause.count)
+
+
+def pattern_of(record: RetryingRecord | DeadLetter) -> str:
+    """Return a record's last error, with a ``#`` for each detail."""
+    return _DETAILS.sub(lambda found: found[1] or "#", _last_error(record))
+
+
+def _last_error(record: RetryingRecord | DeadLetter) -> str:
+    return record.errors[-1][1].partition("\n")[0].strip() if record.errors else ""
 
 
 def _shared_beginning(texts: list[str]) -> str:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from typing import Literal
 
 from fastapi import APIRouter, Request, Response
 
 from holdfast.errors import AlreadySettledError
-from holdfast.operations.by_error import Action, last_error, pattern_of, resolve_all, with_error
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages.actions import finish
+from holdfast.web.pages.dead_letters import pattern_of
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.rights import may
@@ -22,6 +23,8 @@ router = APIRouter(prefix="/groups")
 _MAX_STUCK = 20
 #: The page gathers this many records by their error. An action covers all records, and counts them first.
 _MAX_GATHERED = 2_000
+
+Action = Literal["retry", "dead-letter", "discard"]
 
 
 @router.get("")
@@ -44,7 +47,7 @@ async def group(request: Request, bus: Bus, name: str) -> Response:
         attempt(bus.replays(name)),
         attempt(bus.retries(name, limit=_MAX_GATHERED)),
     )
-    errors = Counter(pattern_of(last_error(it)) for it in retries) if isinstance(retries, list) else None
+    errors = Counter(map(pattern_of, retries)) if isinstance(retries, list) else None
     names = {member.id: member.name or member.id for member in info.members}
     return page(
         request,
@@ -100,7 +103,7 @@ async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Res
 @router.get("/{name}/errors/{action}")
 async def confirm_for_error(request: Request, bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Count the records of one error, and ask before acting on them."""
-    records = with_error(await bus.retries(name), form["error"])
+    records = [it for it in await bus.retries(name) if pattern_of(it) == form["error"]]
     until = max((epoch_us(it.first_failed_at) for it in records), default=0)
     chosen = {"error": form["error"], "until": until}
     return page(request, "by_error.html", name=name, action=action, count=len(records), chosen=chosen)
@@ -111,6 +114,6 @@ async def resolve_error(bus: Bus, name: str, action: Action, form: Form) -> Resp
     """Act on the records of one error, except those that began to fail after the question."""
     until = form.whole("until", 10**18) or 0
     records = [it for it in await bus.retries(name) if epoch_us(it.first_failed_at) <= until]
-    done = await resolve_all(bus, name, action, with_error(records, form["error"]))
+    done = await bus.resolve_records(name, [it for it in records if pattern_of(it) == form["error"]], action)
     held = action != "retry" and any(it.held_by for it in done)
     return finish("all-held" if held else f"all-{action}" if done else "unchanged", "groups", name)

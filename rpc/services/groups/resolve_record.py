@@ -7,6 +7,7 @@ or acknowledged. So the log alone decides between an operator and a member that 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import pairwise
 
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.whereabouts import Place, is_settled, read_record
@@ -20,6 +21,7 @@ from holdfast.errors import (
     AlreadySettledError,
     FailedPreconditionError,
     FencedError,
+    HoldfastError,
     StaleGroupError,
     UnavailableError,
 )
@@ -41,6 +43,8 @@ _ACTIONS = {
     groups_pb2.RESOLUTION_DISCARD: "discard record",
 }
 _GIVEN_UP = "given up by an operator"
+#: These bound the further records, the dead letters' bytes and the planning of one operation.
+_MAX_MORE, _MAX_BYTES, _MAX_SECONDS = 250, 512 << 10, 0.1
 
 
 @dataclass(slots=True)
@@ -75,19 +79,45 @@ class ResolveRecordService(Service):
             raise invalid("resolution", "choose to retry, dead-letter or discard the record")
         left = self._node.countdown(timeout)
         await self._bridge.barrier(timeout)
-        plan = await self._bridge.read_repaired(lambda: self._plan(request), left())
+        plan = await self._bridge.read_repaired(lambda: self._plan(request, request.place.offset), left())
+        more = self._extend(plan, request)
+        del request.more_offsets[len(more) :]  # The audit trail names only the records that are acted on.
         try:
             await self._node.submit(log_pb2.Op(settle=plan.op), left(), event, plan.batches)
-        except (FencedError, StaleGroupError) as error:
+        except (FencedError, StaleGroupError, AlreadySettledError) as error:
+            if isinstance(error, AlreadySettledError) and not more:
+                raise
             raise UnavailableError(f"the group changed at the same time ({error.message}); retry") from error
-        if plan.died is not None and self._node.logged_events is not None:
-            self._node.logged_events(plan.died)
-        return groups_pb2.ResolveRecordResponse(member=plan.member)
+        for each in (plan, *more):
+            if each.died is not None and self._node.logged_events is not None:
+                self._node.logged_events(each.died)
+        return groups_pb2.ResolveRecordResponse(member=plan.member, more_members=[it.member for it in more])
 
-    def _plan(self, request: groups_pb2.ResolveRecordRequest) -> _Plan:
+    def _extend(self, plan: _Plan, request: groups_pb2.ResolveRecordRequest) -> list[_Plan]:
+        """Add further records to the operation, because the coordinator reloads the group after each one."""
+        more: list[_Plan] = []
+        end, flow = self._clock.monotonic() + _MAX_SECONDS, plan.op.flows[0]
+        for last, offset in pairwise([flow.base, *request.more_offsets[:_MAX_MORE]]):
+            if offset <= last:
+                raise invalid("more_offsets", "the offsets must ascend")
+            try:
+                other = self._plan(request, offset)
+            except HoldfastError:
+                break  # The caller gets this error when it names the record first.
+            batches = plan.batches + other.batches
+            if sum(map(len, batches)) > _MAX_BYTES or self._clock.monotonic() > end:
+                break
+            flow.runs.extend((offset - last - 1, 1) if flow.runs else ())
+            flow.retries.extend(other.op.flows[0].retries)
+            plan.op.dead.extend(other.op.dead)
+            plan.batches = batches
+            more.append(other)
+        return more
+
+    def _plan(self, request: groups_pb2.ResolveRecordRequest, offset: int) -> _Plan:
         with self._store.read() as reader:
             group = stored_group(reader, request.group, request.replay)
-            topic_id, partition, offset = find_place(reader, request.place)
+            topic_id, partition, _ = find_place(reader, request.place)
             topic = topics.read(reader, topic_id)
             assert topic is not None
             place = Place(topic, partition, offset)

@@ -222,6 +222,7 @@ def test_what_a_client_can_do() -> None:
         "retry_record",
         "dead_letter_record",
         "discard_record",
+        "resolve_records",
         "ready",
         "start",
         "status",

@@ -112,3 +112,27 @@ async def test_a_replay_warns_if_its_topic_was_deleted_after_its_cut(world, topi
     for cut in (after, before):
         assert [record async for record in bus.replay(topics, start=cut, end=after)] == []
         assert ("up to 3 records" in caplog.text) == (cut is before)
+
+
+@pytest.mark.parametrize("action", ["retry", "dead-letter", "discard"])
+async def test_many_records_are_resolved_in_few_entries_around_a_settled_one(world, action):
+    test, bus = world
+
+    @test.subscriber("orders", group="ledger", ordering="key", retry=Retry(attempts=9), dead_letter="dead")
+    async def book(order: bytes, record: holdfast.Record) -> None:
+        if record.attempt == 1:
+            raise KeyError
+
+    # The dead letters of one partition exceed what one entry may hold.
+    await bus.publish_many("orders", [bytes([n]) * 80_000 for n in range(60)], list(range(60)))
+    await test.settle()
+    waiting = await bus.retries("ledger")
+    spared = waiting[::6]
+    await bus.discard_record("ledger", waiting[3])
+    before = await bus.cut()
+    assert len(await bus.resolve_records("ledger", [it for it in waiting if it not in spared], action)) == 49
+    assert (await bus.cut()).index - before.index < 25
+    await test.settle()
+    assert await bus.retries("ledger") == spared
+    assert test.attempts("ledger").count(2) == 49 * (action == "retry")
+    assert len({it.value for it in test.dead_letters("dead")}) == 49 * (action == "dead-letter")
