@@ -30,6 +30,7 @@ MAX_PATTERNS = 8
 BY_KEY = "key"
 #: How far a group with tenants or a filter may read ahead of a partition's first unsettled record.
 MAX_UNACKED_FAR = 1_000_000
+_DEFAULT_UNACKED = 50_000
 #: Characters of a filter. Applying an entry checks only this, so that no rule depends on the parser.
 _MAX_WHERE = 2_048
 _MAX_HEADER_NAME = 256
@@ -70,7 +71,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     start_latest: bool = False
     start_us: int | None = None  # a time; None: earliest, or latest
     start_cut: tuple[bytes, int] | None = None  # history and log index
-    max_unacked: int = 50_000
+    max_unacked: int = _DEFAULT_UNACKED
     max_retrying: int = 4_096
     max_lease_ms: int = 0  # 0: no bound
     fair_by: str = ""  # empty: records are handed out as they come
@@ -79,6 +80,14 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     tenant_concurrency: int = 0  # 0: no limit
     where: str = ""  # empty: no filter
     dead_letter_filter_errors: bool = False
+
+    @property
+    def max_ahead(self) -> int:
+        """Return how far delivery may run past a partition's oldest unsettled record.
+
+        Settled records count only towards a ``max_unacked`` below the default, which asks for a short window.
+        """
+        return self.max_unacked if self.max_unacked < _DEFAULT_UNACKED else MAX_UNACKED_FAR
 
     def reads(self, topic: str) -> bool:
         """Tell whether the group reads the topic of this name."""

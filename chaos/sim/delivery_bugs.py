@@ -41,8 +41,8 @@ from holdfast.cluster.delivery.membership import rebalance
 from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.membership.sticky_assignor import share_out
-from holdfast.cluster.delivery.partition.fair_flow import FairFlow, Find
-from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.fair_flow import FairFlow
+from holdfast.cluster.delivery.partition.flow import Find, Flow
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
@@ -93,10 +93,8 @@ def _attempts_in_memory() -> AbstractContextManager[None]:
             self, offset, attempts + (0 if known is None else known.attempts), state, due_us, queue_id
         )
 
-    def next_row(
-        before: RetryRow | None, item: log_pb2.RetryItem, definition: Definition, flow: bytes, now_us: int
-    ) -> tuple[RetryRow, bool]:
-        row, last = next_stock(before, item, definition, flow, now_us)
+    def next_row(before: RetryRow | None, item: log_pb2.RetryItem, *rest: Any) -> tuple[RetryRow, bool]:
+        row, last = next_stock(before, item, *rest)
         return row, last or item.dead
 
     return together(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 
 from holdfast.cluster.group_definition import Definition, backoff_ms
+from holdfast.cluster.levels import Feature
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage.retries import NEVER_US, RetryRow, State, cut
 from holdfast.v1 import log_pb2
@@ -15,6 +16,8 @@ LOST = log_pb2.RETRY_CAUSE_LOST
 PARK = log_pb2.RETRY_CAUSE_PARK
 REJECT = log_pb2.RETRY_CAUSE_REJECT
 LET_GO = log_pb2.RETRY_CAUSE_LET_GO
+
+SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")
 
 #: The causes that count as an attempt.
 _CHARGED = frozenset((NACK, EXPIRED, LOST, REJECT))
@@ -40,7 +43,12 @@ def check_cause(item: log_pb2.RetryItem) -> None:
 
 
 def next_row(
-    before: RetryRow | None, item: log_pb2.RetryItem, definition: Definition, flow: bytes, now_us: int
+    before: RetryRow | None,
+    item: log_pb2.RetryItem,
+    definition: Definition,
+    flow: bytes,
+    now_us: int,
+    level: int,
 ) -> tuple[RetryRow, bool]:
     """Return a record's new retry row, and whether the record has used its last attempt.
 
@@ -55,7 +63,10 @@ def next_row(
     was = before or RetryRow(0, 0, State.WAITING, now_us, now_us)
     attempts = min(was.attempts + (item.cause in _CHARGED), _MAX_COUNT)
     last = is_last(item.cause, attempts, definition)
-    if last:
+    # Most workers die for other reasons than a record, and a suspect takes a whole member. But a last attempt
+    # runs alone, so that no record becomes a dead letter for the fault of its neighbour.
+    is_trusted = item.cause == LOST and not was.losses and not is_last(LOST, attempts + 1, definition)
+    if last or (is_trusted and level >= SECOND_LOSS.level):
         state, due_us = State.WAITING, now_us
     else:
         state, due_us = _when(item, attempts, definition, flow, now_us)

@@ -220,7 +220,7 @@ def charge_record(
             raise _stale(f"offset {offset} is settled")
         return 0
     before = edit.retry(offset)
-    row, last = next_row(before, item, definition, edit.key, context.time_us)
+    row, last = next_row(before, item, definition, edit.key, context.time_us, context.level)
     if item.dead:
         if not last:
             raise _stale(f"offset {offset} has attempts left")

@@ -156,6 +156,10 @@ def of_groups(
     Args:
         stuck: the record that has been stuck longest, for the groups that were examined.
     """
+    for name, use in sorted(failing.near_pauses.items()):
+        title = f"Waiting records are filling a partition of group {name}"
+        advice = f"{use}. Fix their cause, or make them dead letters."
+        yield Finding("warn", title, advice, ("groups", name), command("group retries", name))
     for name, loss in sorted(failing.recent_losses.items()):
         title = f"Group {name} has missed records"
         advice = f"It has {loss}. If retention was the cause, increase it or add workers."

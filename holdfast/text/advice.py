@@ -7,7 +7,7 @@ from collections.abc import Set
 #: Why a partition is paused, and what to do.
 _PAUSES = {
     "max_unacked": (
-        "max_unacked records were delivered beyond offset {offset}, which is not settled; delivery resumes "
+        "max_unacked allows no more records beyond offset {offset}, which is not settled; delivery resumes "
         "when that record is settled (holdfast group retries {group})"
     ),
     "retries_full": "max_retrying records are waiting for a retry (holdfast group retries {group})",

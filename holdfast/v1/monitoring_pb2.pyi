@@ -95,7 +95,7 @@ class GetSummaryRequest(_message.Message):
     def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: bool = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class GetSummaryResponse(_message.Message):
-    __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates", "failing_filters", "recent_losses")
+    __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates", "failing_filters", "recent_losses", "near_pauses")
     class RouteRatesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -117,6 +117,13 @@ class GetSummaryResponse(_message.Message):
         key: str
         value: str
         def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    class NearPausesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     AS_OF_US_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
@@ -125,6 +132,7 @@ class GetSummaryResponse(_message.Message):
     ROUTE_RATES_FIELD_NUMBER: _ClassVar[int]
     FAILING_FILTERS_FIELD_NUMBER: _ClassVar[int]
     RECENT_LOSSES_FIELD_NUMBER: _ClassVar[int]
+    NEAR_PAUSES_FIELD_NUMBER: _ClassVar[int]
     as_of_us: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicSummary]
     groups: _containers.RepeatedCompositeFieldContainer[GroupSummary]
@@ -133,7 +141,8 @@ class GetSummaryResponse(_message.Message):
     route_rates: _containers.ScalarMap[str, float]
     failing_filters: _containers.ScalarMap[str, str]
     recent_losses: _containers.ScalarMap[str, str]
-    def __init__(self, as_of_us: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicSummary, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., topic_count: _Optional[int] = ..., group_count: _Optional[int] = ..., route_rates: _Optional[_Mapping[str, float]] = ..., failing_filters: _Optional[_Mapping[str, str]] = ..., recent_losses: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    near_pauses: _containers.ScalarMap[str, str]
+    def __init__(self, as_of_us: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicSummary, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., topic_count: _Optional[int] = ..., group_count: _Optional[int] = ..., route_rates: _Optional[_Mapping[str, float]] = ..., failing_filters: _Optional[_Mapping[str, str]] = ..., recent_losses: _Optional[_Mapping[str, str]] = ..., near_pauses: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class TopicSummary(_message.Message):
     __slots__ = ("name", "partitions", "records", "bytes", "appended_per_second", "dead_letters")

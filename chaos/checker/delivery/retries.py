@@ -161,7 +161,7 @@ class _Losses:
     """Whose end may have been charged to whom.
 
     A member that dies is charged what its handlers had. The broker may take a
-    record beside them for one of those, once: afterwards that one is handed out
+    record beside them for one of those, twice: afterwards that one is handed out
     alone, and dies only with a member that had nothing else.
 
     Attributes:
@@ -220,7 +220,7 @@ def _over(flow: Flow, story: Timeline, lost: _Losses, findings: Findings) -> Non
     own = sum(lost.open(story, handed) for handed in story.handed)
     failed = sum(told.outcome in ("nack", "reject") for told in story.told)
     released = sum(told.outcome == "release" for told in story.told) // RELEASES
-    beside = 1 + len(story.told)
+    beside = 2 + len(story.told)
     if charged > own + failed + released + beside + lost.idle:
         findings.add(
             "attempts-over",

@@ -1,7 +1,8 @@
 """Decides which records a member is sent next.
 
-The member's flows take turns. In each, due retries go first, then records that were released or whose key
-became free, then unread records. A suspect, a record that may have killed a member, is sent alone.
+Due retries go first up to their share of the member. Then the flows take turns with first attempts: records
+that were released or whose key became free, then unread ones. Further retries may take what is left.
+A suspect, a record that may have killed a member, is sent alone.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from holdfast.cluster.group_definition import Ordering
 from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
+from holdfast.storage.retries import State
 
 #: The cost of decoding a batch, in claims: a fixed part, and one more per this many bytes in memory.
 _BATCH_CLAIMS = 5
@@ -67,6 +69,7 @@ def next_delivery(
         DamagedRowError: a batch is damaged on this node; nothing was handed out.
     """
     lingered, holder.linger_until = holder.linger_until, None
+    holder.share.measure(holder.in_flight, now)
     if holder.gone or not holder.takes or (holder.alone and holder.in_flight):
         return None
     holder.alone = False
@@ -76,9 +79,24 @@ def next_delivery(
     hand_out = Selection(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered)
     if not (flows := hand_out.with_known_keys(flows)):
         return None
-    if not _stands_aside(group, holder, flows, stamp_us):
+    turns, is_owner = holder.suspect_turns, group.definition.ordering == Ordering.PARTITION
+    if turns.is_new and not (is_owner and holder.in_flight):
+        # Only the stored rows know how long a restart took, because the leader forgets an empty group.
+        rows = (flow.retrying.get(offset) for flow in flows for offset in flow.retrying)
+        if deaths := [row.due_us for row in rows if row is not None and row.state == State.SUSPECT]:
+            turns.rest((stamp_us - max(deaths)) / 1_000_000, now)
+        # An owner may later inherit a suspect, together with other partitions that must get their turn.
+        turns.is_new = is_owner and not deaths
+    if turns.rests(now):
+        group.aside = None if group.aside is holder else group.aside
+        holder.share.has_left_some = True
+        if (fetched := hand_out.from_all(flows)) is not None:
+            return fetched
+    elif not _stands_aside(group, holder, flows, stamp_us):
         return hand_out.from_all(flows)
-    return None if holder.in_flight else hand_out.suspect(flows)
+    fetched = None if holder.in_flight else hand_out.suspect(flows)
+    turns.began = now if holder.alone else None
+    return fetched
 
 
 def take_up(
@@ -146,10 +164,14 @@ def take_up(
     return flow.hold(holder, wanted, queue_ids, stamp_us, before)
 
 
+def _relieves(holder: Holder, aside: Holder) -> bool:
+    return not (holder.in_flight or aside.alone) if aside.in_flight else aside.credits <= 0
+
+
 def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stamp_us: int) -> bool:
     """Tell whether the member is reserved for a suspect, reserving it if one waits and no other is.
 
-    A reserved member is sent nothing until it has no records in flight.
+    A reserved member is sent nothing until it has no records in flight. An idle member relieves it.
     """
     waits = any(flow.next_suspect(holder, stamp_us) is not None for flow in flows if len(flow.retrying))
     if group.definition.ordering == Ordering.PARTITION:
@@ -159,6 +181,6 @@ def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stam
         if aside is holder:
             group.aside = None
         return False
-    if aside is None or aside.gone or (not aside.in_flight and aside.credits <= 0):
+    if aside is None or aside.gone or _relieves(holder, aside):
         group.aside = holder
     return group.aside is holder

@@ -133,6 +133,10 @@ class Selection:
         self._fetched = Fetched()
         #: Stored batches of picks, for a client that takes no others.
         self._stored: dict[Columns, bytes] = {}
+        #: Retries are packed together with their flow's first attempts. Until then their bytes are reserved.
+        self._retries: dict[Flow, list[Pick]] = {}
+        self._reserved = 0
+        self._has_more = False  # A run waits for the next delivery, because it cannot join retries.
 
     # -- the whole ----------------------------------------------------------
 
@@ -156,7 +160,7 @@ class Selection:
     def suspect(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease one suspect to the member, as a delivery of its own."""
         warm = []
-        for flow in flows:
+        for flow in sorted(flows, key=lambda it: it.due_us(it.next_suspect(self._holder, self._stamp_us))):
             try:
                 offset = flow.next_suspect(self._holder, self._stamp_us) if self._look_at(flow) else None
                 if offset is not None:
@@ -170,6 +174,65 @@ class Selection:
         return self.from_all(warm) if 0 < len(warm) < len(flows) else self._done()
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
+        """Lease the retries that are owed their share, then first attempts, then further retries."""
+        holder, share = self._holder, self._holder.share
+        failing = [flow for flow in flows if len(flow.retrying)]
+        if failing:
+            self._lease_retries(failing, share.owed(holder.in_flight, holder.credits), flows)
+        self._lease_first_attempts(flows)
+        if (
+            failing
+            and not self._has_more
+            and holder.linger_until is None
+            and self._looked_at < MOST_LOOKED_AT
+        ):
+            # A delivery has one part for each flow, so these flows have to wait for the next one.
+            packed = {part[0] for part in self._fetched.whole} | {part.flow for part in self._fetched.sparse}
+            others, before = [flow for flow in failing if flow not in packed], holder.in_flight
+            self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
+            if holder.in_flight > before:
+                share.debt = 0.0  # First attempts save up no time while none of them waits.
+            share.has_left_some |= any(
+                flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
+            )
+        for flow in list(self._retries):
+            self._pack(flow, [])
+        return self._done()
+
+    def _lease_retries(self, flows: Sequence[Flow], most: int, rivals: Sequence[Flow]) -> None:
+        """Lease due retries, from the flows that have waited longest. For ``rivals``, see ``FairFlow``."""
+        holder = self._holder
+        enough = holder.in_flight + min(most, holder.credits)
+        dues = {flow: flow.retry_due_us(self._stamp_us) for flow in flows if most > 0}
+        for flow in sorted(dues, key=dues.__getitem__):
+            try:
+                has_more = holder.in_flight < enough and dues[flow] <= self._stamp_us and self._look_at(flow)
+                while has_more and holder.in_flight < enough and self._left > 0:
+                    has_more = self._lease_retry(flow, rivals)
+            except NotLoadedError as miss:
+                self._group.tell(Cold(flow, miss.chunk))
+            except DamagedRowError:
+                if not self._fetched.records and not self._retries:
+                    raise
+
+    def _lease_retry(self, flow: Flow, rivals: Sequence[Flow]) -> bool:
+        """Lease a flow's next retry, and tell whether it had one."""
+        holder, share = self._holder, self._holder.share
+        if isinstance(flow, FairFlow):
+            flow.limits.set_time(self._now)
+        pick = flow.pick_retry(partial(self._columns, flow), holder, self._lease, self._stamp_us, rivals)
+        if pick is None:
+            return False
+        offset, columns = pick
+        # A member begins records in the order of their delivery, but its ordered partitions take turns.
+        ahead = 0 if isinstance(flow, OrderedFlow) else holder.in_flight - holder.concurrency
+        share.add(flow.key, offset, ahead, partial(flow.is_with, holder, offset))
+        self._retries.setdefault(flow, []).append(pick)
+        self._reserved += columns.row.length if holder.whole_only else columns.size_of(offset - columns.base)
+        holder.credits -= 1
+        return True
+
+    def _lease_first_attempts(self, flows: Sequence[Flow]) -> None:
         """Lease records from each flow in turn, until credits or bytes run out."""
         holder = self._holder
         turn = holder.turn % len(flows)
@@ -183,18 +246,17 @@ class Selection:
             except NotLoadedError as miss:
                 self._group.tell(Cold(flows[at], miss.chunk))
             except DamagedRowError:
-                if not self._fetched.records:
+                if not self._fetched.records and not self._retries:
                     raise
                 break  # send the intact records first; the next fetch raises
             # A flow that got nothing of the budget comes first next time, or it might never get any.
             if not self._fetched.needs_budget or flows[at].judged > judged:
                 holder.turn = at + 1
-        return self._done()
 
     @property
     def _left(self) -> int:
         """Return how many bytes of the message are left."""
-        return self._room - self._fetched.bytes
+        return self._room - self._fetched.bytes - self._reserved
 
     def _done(self) -> Fetched | None:
         fetched, holder = self._fetched, self._holder
@@ -203,6 +265,8 @@ class Selection:
         if not fetched.spent:
             holder.lease = fetched.lease = self._lease
             holder.load.sent(fetched.records, fetched.bytes)
+            holder.share.sent += fetched.records
+            holder.share.has_paused = False
             holder.handouts.note(fetched.lease, self._now)
             longest = self._group.definition.max_lease_ms
             if longest:
@@ -236,18 +300,20 @@ class Selection:
             failed = len(flow.retrying)
             suspect = flow.next_suspect(self._holder, self._stamp_us) if failed else None
             if not self._picks(flow) and isinstance(flow, UnorderedFlow):
-                self._run(flow, flow.front())
-            # Under a new leader a failed record becomes eligible only when the cursor reaches it, which is
-            # after due records were picked. Have the member fetch again: nothing else may wake it.
-            if failed:
-                self._came_to_due |= flow.retrying.next_due(self._stamp_us) is not None or (
-                    suspect is None and flow.next_suspect(self._holder, self._stamp_us) is not None
-                )
-        elif isinstance(flow, OrderedFlow):
-            front = flow.front(self._holder, self._stamp_us)
-            if isinstance(front, Single):
-                self._pick_one(flow, front.offset)
-            elif front is not None:
+                if flow in self._retries:
+                    self._has_more |= flow.front().first < self._end
+                else:
+                    self._run(flow, flow.front())
+            # Under a new leader a suspect becomes eligible only when the cursor reaches it. Have the member
+            # fetch again, because nothing else may wake it.
+            if failed and suspect is None:
+                self._came_to_due |= flow.next_suspect(self._holder, self._stamp_us) is not None
+        elif isinstance(flow, OrderedFlow) and flow not in self._retries:
+            front, share = flow.front(self._holder, self._stamp_us), self._holder.share
+            # Records behind a retry would take the handler's places from its other partitions.
+            if isinstance(front, Run) and not (
+                share.is_handler and (flow.key, flow.window.floor) in share.held
+            ):
                 self._run(flow, front)
         if flow.dying:
             self._group.tell(Exhausted(flow))
@@ -273,12 +339,10 @@ class Selection:
             if isinstance(flow, FairFlow):
                 self._pick_in_turn(flow, picks)
             elif isinstance(flow, KeyedFlow):
-                used = self._pick_due(flow, picks) if len(flow.retrying) else 0
-                if flow.next_ready() is not None:
-                    used = self._pick_ready(flow, picks, used)
+                used = 0 if flow.next_ready() is None else self._pick_ready(flow, picks)
                 self._pick_fresh(flow, picks, used)
             else:
-                self._pick_returned(flow, picks, self._pick_due(flow, picks))
+                self._pick_returned(flow, picks)
         except (DamagedRowError, NotLoadedError):
             if not picks:
                 raise
@@ -289,30 +353,17 @@ class Selection:
     def _fits(self, picks: list[Pick], used: int) -> bool:
         return len(picks) < self._holder.credits and used < self._left
 
-    def _pick_due(self, flow: Flow, picks: list[Pick]) -> int:
-        """Pick the failed records that are due, and return their size in bytes."""
-        used = 0
-        while self._fits(picks, used):
-            offset = flow.retrying.next_due(self._stamp_us)
-            if offset is None:
-                break
-            columns = self._columns(flow, offset)
-            flow.hand_out(offset, self._holder, self._lease)
-            picks.append((offset, columns))
-            used += columns.size_of(offset - columns.base)
-        return used
-
-    def _pick_ready(self, flow: KeyedFlow, picks: list[Pick], used: int) -> int:
-        """Pick released records and the heads of ready key queues; return the bytes used so far."""
-        most = self._holder.credits - len(picks)
+    def _pick_ready(self, flow: KeyedFlow, picks: list[Pick]) -> int:
+        """Pick released records and the heads of ready key queues, and return their size in bytes."""
         found, size = flow.pick_ready(
-            lambda offset: self._columns(flow, offset), self._holder, self._lease, most, self._left - used
+            partial(self._columns, flow), self._holder, self._lease, self._holder.credits, self._left
         )
         picks += found
-        return used + size
+        return size
 
-    def _pick_returned(self, flow: UnorderedFlow, picks: list[Pick], used: int) -> None:
+    def _pick_returned(self, flow: UnorderedFlow, picks: list[Pick]) -> None:
         """Pick short runs of released records; long or unread runs are left to ``_run``."""
+        used = 0
         while flow.returned and self._fits(picks, used):
             run = flow.front()
             if run.fresh or run.stop is None or run.stop - run.first >= _SHORT_RUN:
@@ -417,6 +468,7 @@ class Selection:
         self._pack(flow, picks)
 
     def _pack(self, flow: Flow, picks: list[Pick]) -> None:
+        picks += self._retries.pop(flow, ())
         if self._holder.whole_only:
             self._fetched.add_whole(flow, as_slices(picks, self._stored))
         else:

@@ -215,6 +215,7 @@ class LiveGroup:
         session.paused = paused
         if paused:
             session.holder.credits = 0
+            session.holder.share.has_paused = True
         self.notifications.wake()
 
     def let_go(self, session: Session, slots: Sequence[int], now: float) -> None:

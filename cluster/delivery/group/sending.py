@@ -166,6 +166,7 @@ class Sending:
         elif (
             self.aside is not None
             or holder.alone
+            or holder.share.has_left_some
             or holder.linger_until is not None
             or session.hello.reads_less_than(self._state.definition)
         ):

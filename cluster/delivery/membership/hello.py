@@ -49,6 +49,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         grace_ms: of a static member; None: it is none.
         seat_ms: its partitions wait for it so long after its stream broke, at least; not after its goodbye.
         concurrency: handlers it runs at once.
+        calls: how many calls they make up, if it handles batches; otherwise 0.
         lets_go: a partition moves away only after it has confirmed the hand-over.
         prefetch_bytes: see ``Load``; 0: any number.
         welcomed: it was in the group before its stream broke, and accepts changes made since.
@@ -70,6 +71,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     grace_ms: int | None = None
     seat_ms: int = 0
     concurrency: int = 1
+    calls: int = 0
     credits: int = 0
     prefetch_bytes: int = 0
     holding: tuple[Held, ...] = ()
@@ -147,6 +149,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         start=start.initial if start.HasField("initial") else None,
         grace_ms=start.static_grace_ms if start.HasField("static_grace_ms") else None,
         concurrency=max(start.concurrency, 1),
+        calls=min(start.calls, start.concurrency),
         credits=start.credits,
         prefetch_bytes=start.prefetch_bytes,
         holding=_holding(start),

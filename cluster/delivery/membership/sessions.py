@@ -11,6 +11,7 @@ from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.partition.flow_events import Pause
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.load import Load
+from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.errors import HoldfastError
 from holdfast.v1 import bus_pb2
 
@@ -59,6 +60,7 @@ class Session:
             whole_only=not hello.protocol,
             settles_whole=hello.by_calls,
             load=Load(hello.prefetch_bytes, hello.concurrency),
+            share=RetryShare(hello.calls or hello.concurrency, is_handler=hello.own_topics is not None),
         )
         self.renewed = now
         self.silent = False

@@ -8,12 +8,12 @@ may go out again. A queue belongs to one tenant, and is taken when its record go
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from holdfast.cluster.delivery.log.batch_cache import Columns, TenantColumn
 from holdfast.cluster.delivery.log.keys import NOBODY, PartitionKey, tenant_of_queue
 from holdfast.cluster.delivery.log.offset_ranges import Range
-from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.flow import Find, Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.key_queues import CountedKeyQueues
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
@@ -29,9 +29,6 @@ from holdfast.storage.retries import State
 
 #: How many records may wait in key queues. Beyond that, a tenant waits until its next record's key is free.
 MOST_DEFERRED = 50_000
-
-#: Gives the batch that holds a record; it may raise DamagedRowError.
-Find = Callable[[int], Columns]
 
 #: A record that may go out: its offset, its batch, and its queue.
 _Next = tuple[int, Columns, int]
@@ -50,6 +47,8 @@ class FairFlow(KeyedFlow):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition, limits: TenantLimits) -> None:
         self.limits = limits
         self.tenants = TenantQueues(key, limits)
+        #: Due retries take turns among themselves, within their share of a member.
+        self.due = TenantQueues(key, limits)
         self.fair_by = definition.fair_by
         self._by_key = definition.ordering == Ordering.KEY
         #: Failed records of each tenant, counted at most once a call.
@@ -65,9 +64,7 @@ class FairFlow(KeyedFlow):
     @property
     def room(self) -> int:
         """Return how many more records the cursor may read; failed ones hold up only their own tenants."""
-        if self.tenants.full:
-            return 0
-        return max(0, self.max_unacked - (self.cursor - self.window.floor))
+        return 0 if self.tenants.full else self.window_room
 
     @property
     def reads_on(self) -> bool:
@@ -156,7 +153,7 @@ class FairFlow(KeyedFlow):
         self.tenants.look_at_retries()
         self._failed = None
         try:
-            self._sort(find, stamp_us)
+            self._sort(find)
             while len(picked) < most and used < room and looked < looks:
                 tenant = self.tenants.next()
                 if tenant is None:
@@ -178,8 +175,8 @@ class FairFlow(KeyedFlow):
                 raise
         return picked, used, looked
 
-    def _sort(self, find: Find, stamp_us: int) -> None:
-        """Move released records, ready key queues and due retries into their tenants' queues."""
+    def _sort(self, find: Find) -> None:
+        """Move released records and ready key queues into their tenants' queues."""
         while self.returned:
             offset = self.returned[0]
             if offset not in self.window:
@@ -189,14 +186,35 @@ class FairFlow(KeyedFlow):
         while ready:
             queue_id = ready.popleft()
             self.tenants.add_queue(tenant_of_queue(queue_id), queue_id)
+
+    def retry_due_us(self, stamp_us: int) -> int:
+        first = next((tenant.again[0] for tenant in self.due.turns if tenant.again), None)
+        return super().retry_due_us(stamp_us) if first is None else min(self.due_us(first), stamp_us)
+
+    def pick_retry(
+        self, find: Find, holder: Holder, lease: int, stamp_us: int, rivals: Sequence[Flow]
+    ) -> tuple[int, Columns] | None:
+        """Lease the next tenant's retry. It shares the tenant's limits with first attempts in ``rivals``."""
         while (due := self.retrying.next_due(stamp_us)) is not None:
             row = self.retrying.get(due)
             assert row is not None, "what is due has a row"
-            tenant = tenant_of_queue(row.queue_id) or row.tenant
-            self.tenants.add_again(tenant or find(due).tenants(self.fair_by).tenant_at(due), due)
+            number = tenant_of_queue(row.queue_id) or row.tenant
+            self.due.add_again(number or find(due).tenants(self.fair_by).tenant_at(due), due)
             self.retrying.take_due()
+        for _ in range(len(self.due.turns)):
+            if (tenant := self.due.next()) is None:
+                break
+            self.due.served()
+            others = (it.tenants.known.get(tenant.number) for it in rivals if isinstance(it, FairFlow))
+            if any(it and it.in_turn for it in others) and self.limits.holds_retries(tenant.number):
+                continue
+            if (found := self._again_of(tenant, find, stamp_us, is_retry=True)) is not None:
+                self.leases.add_of(tenant.number, holder, found[0], lease, found[2])
+                self.limits.spend_on_retry(tenant.number)
+                return found[:2]
+        return None
 
-    def _again_of(self, tenant: Tenant, find: Find, stamp_us: int) -> _Next | None:
+    def _again_of(self, tenant: Tenant, find: Find, stamp_us: int, *, is_retry: bool = False) -> _Next | None:
         """Take a tenant's next released or due record, or else the head of one of its ready key queues."""
         while tenant.again:
             offset = tenant.again[0]
@@ -204,7 +222,7 @@ class FairFlow(KeyedFlow):
             if offset in self.window or offset in self.leases.held:
                 goes = False  # settled, or handed out under another entry
             else:
-                goes = row is None or (row.armed and row.is_due(stamp_us))
+                goes = not is_retry if row is None else row.armed and row.is_due(stamp_us)
             columns = find(offset) if goes else None
             del tenant.again[0]
             if columns is not None:
@@ -356,7 +374,7 @@ class FairFlow(KeyedFlow):
             return None
         if self.tenants.failing:
             return Pause(PauseReason.RETRIES_FULL, next(iter(self.retrying), self.window.floor))
-        if self.cursor - self.window.floor >= self.max_unacked and not self.tenants.known:
+        if not self.window_room and not self.tenants.known:
             return Pause(PauseReason.MAX_UNACKED, self.window.floor)
         return None
 
@@ -367,4 +385,5 @@ class FairFlow(KeyedFlow):
     def _void_leases(self) -> None:
         super()._void_leases()
         self.tenants.clear()
+        self.due.clear()
         self._ahead = None

@@ -7,16 +7,17 @@ outcome to the flow (``result``, ``settled_in_log``, ``unfail``, ``uncharge``).
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
+from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, Refused, in_delivery_order, missing
 from holdfast.cluster.delivery.partition.outcomes import Charged, Nacked, Outcome, expired
 from holdfast.errors import AlreadySettledError, NotDeliveredError
-from holdfast.storage.retries import State
+from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2
 
 #: A record that one session releases this often counts as failed; otherwise it would circle for ever.
@@ -25,9 +26,37 @@ MOST_RELEASES = 100
 #: Stretches of one run that are refused one by one; further ones are refused as one.
 MOST_REFUSED = 4
 
+#: Gives the batch that holds a record; it may raise DamagedRowError.
+Find = Callable[[int], Columns]
+
 
 class Flow(FlowRows):
     """Tracks one partition of a group; ``open_flow`` picks the subclass for the group's ordering."""
+
+    def due_us(self, offset: int | None) -> int:
+        """Return when a failed record is due; any other never is."""
+        return NEVER_US if offset is None or (row := self.retrying.get(offset)) is None else row.due_us
+
+    def retry_due_us(self, stamp_us: int) -> int:
+        """Return since when the next record of ``pick_retry`` is due, or a time after ``stamp_us``."""
+        return self.due_us(self.retrying.next_due(stamp_us))
+
+    def pick_retry(
+        self, find: Find, holder: Holder, lease: int, stamp_us: int, rivals: Sequence[Flow]
+    ) -> tuple[int, Columns] | None:
+        """Lease the next due retry that is no suspect, and return its offset and its batch."""
+        if (offset := self._next_retry(holder, stamp_us)) is None:
+            return None
+        columns = find(offset)
+        self.hand_out(offset, holder, lease)
+        return offset, columns
+
+    def _next_retry(self, holder: Holder, stamp_us: int) -> int | None:
+        return self.retrying.next_due(stamp_us)
+
+    def is_with(self, holder: Holder, offset: int) -> bool:
+        """Tell whether a member or its transaction has a record."""
+        return (it := self.leases.at(offset)) is not None and holder in (it.holder, it.holder.lender)
 
     # -- acks and nacks -----------------------------------------------------
 

@@ -78,7 +78,9 @@ class FlowRows(ABC):
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()
         self._dying: list[int] = []
-        self.max_unacked = 0
+        #: At least this many offsets below the cursor are settled.
+        self._passed = 0
+        self.max_unacked = self._max_ahead = 0
         self.max_retrying = 0
         self.redefine(definition)
 
@@ -136,7 +138,7 @@ class FlowRows(ABC):
         self.durable = floor
         self.window.load(floor, ())
         self.retrying.load(())
-        self.cursor = self.seen = self.judged = floor
+        self.cursor = self.seen = self.judged = self._passed = floor
         self.rewritten_at = 0
         self.at_end = False
         self._dying.clear()
@@ -148,6 +150,7 @@ class FlowRows(ABC):
     def redefine(self, definition: Definition) -> None:
         """Apply the limits of a new definition; a group's ordering never changes."""
         self.max_unacked = definition.max_unacked
+        self._max_ahead = definition.max_ahead
         self.max_retrying = definition.max_retrying
         self.retrying.max_attempts = definition.max_attempts
         for offset in self.retrying:
@@ -264,9 +267,16 @@ class FlowRows(ABC):
     @property
     def room(self) -> int:
         """Return how many more records the cursor may read."""
-        if self.retries_full:
-            return 0
-        return max(0, self.max_unacked - (self.cursor - self.window.floor))
+        return 0 if self.retries_full else self.window_room
+
+    @property
+    def window_room(self) -> int:
+        """Return how many more records ``max_unacked`` lets the cursor read."""
+        cursor, floor = self.cursor, self.window.floor
+        # Counting takes a pass over the bitmap, so it waits until the room seems to be running out.
+        if self._max_ahead > self.max_unacked and 2 * (cursor - max(floor, self._passed)) > self.max_unacked:
+            self._passed = self.window.count_below(cursor)
+        return max(0, min(max(floor, self._passed) + self.max_unacked, floor + self._max_ahead) - cursor)
 
     @property
     def retries_full(self) -> bool:
@@ -280,7 +290,7 @@ class FlowRows(ABC):
         """Return why delivery of new records is paused, or None if it is not."""
         if self.at_end:
             return None
-        if self.cursor - self.window.floor >= self.max_unacked:
+        if not self.window_room:
             return Pause(PauseReason.MAX_UNACKED, self.window.floor)
         if self.retries_full:
             return Pause(PauseReason.RETRIES_FULL, next(iter(self.retrying)))

@@ -17,6 +17,8 @@ from typing import NamedTuple, Protocol
 from holdfast.cluster.delivery.log.offset_ranges import Range, count
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.cluster.delivery.partition.load import Load
+from holdfast.cluster.delivery.partition.retry_share import RetryShare
+from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
 from holdfast.errors import HoldfastError
 
 _NO_OFFSET = 1 << 63
@@ -92,6 +94,8 @@ class Holder:
     handouts: HandoutTimes = field(default_factory=HandoutTimes)
     #: Its prefetched bytes, if it limits them.
     load: Load = field(default_factory=Load)
+    share: RetryShare = field(default_factory=RetryShare)
+    suspect_turns: SuspectTurns = field(default_factory=SuspectTurns)
 
     @property
     def takes(self) -> bool:

@@ -153,6 +153,17 @@ class OrderedFlow(Flow):
         row = self.retrying.get(front.offset)
         return front.offset if row is not None and row.state == State.SUSPECT else None
 
+    def retry_due_us(self, stamp_us: int) -> int:
+        return self.due_us(self.retrying.next_from(self.cursor))
+
+    def _next_retry(self, holder: Holder, stamp_us: int) -> int | None:
+        front = self.front(holder, stamp_us)
+        return (
+            front.offset
+            if isinstance(front, Single) and self.next_suspect(holder, stamp_us) is None
+            else None
+        )
+
     def next_due_us(self) -> int | None:
         """Return when the record at the cursor or a parked one is next due; no other retry can go first."""
         parks = super().next_due_us()

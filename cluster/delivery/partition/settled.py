@@ -152,6 +152,11 @@ class Settled:
         below = self._chunks.get(low, 0) & span(0, self.floor % CHUNK_BITS)
         return sum(bits.bit_count() for bits in self._chunks.values()) - below.bit_count()
 
+    def count_below(self, end: int) -> int:
+        """Return how many offsets below ``end`` are settled; ``end`` is at or above the floor."""
+        later = (bits >> max(0, end - chunk * CHUNK_BITS) for chunk, bits in self._chunks.items())
+        return self.floor + self.above - sum(bits.bit_count() for bits in later)
+
     def _move(self, floor: int) -> None:
         self.floor = floor
         low = floor // CHUNK_BITS

@@ -17,6 +17,8 @@ from holdfast.cluster.group_definition import Definition
 MOST_RATED = 100_000
 #: A step back of more than this many seconds means that the clock was reset.
 _CLOCK_SET_BACK = 1.0
+#: The most seconds for which a tenant's retries leave its limits to its first attempts.
+_MAX_YIELD = 60.0
 
 
 class Waits(Protocol):
@@ -46,6 +48,8 @@ class TenantLimits:
         self._due: dict[int, float] = {}
         self._waits: dict[int, dict[Waits, None]] = {}
         self._times: list[tuple[float, int]] = []
+        #: When each tenant's last retry began, and until when its first attempts then go first.
+        self._retried: dict[int, tuple[float, float | None]] = {}
         self._served = 0.0  # when a record was handed out last
         self.redefine(definition)
 
@@ -92,6 +96,22 @@ class TenantLimits:
             if due[oldest] > now and len(due) <= MOST_RATED:
                 break
             del due[oldest]
+
+    def spend_on_retry(self, tenant: int) -> None:
+        """Count a delivered retry against its tenant's rate, and against its share of the tenant's limits."""
+        self.spend(tenant)
+        if len(self._retried) >= MOST_RATED:
+            self._retried.clear()
+        if self.concurrency or self._interval:
+            self._retried[tenant] = self.now, None
+
+    def holds_retries(self, tenant: int) -> bool:
+        """Tell whether a tenant's waiting first attempts go first: for as long as its last retry took."""
+        began, until = self._retried.get(tenant, (0.0, 0.0))
+        if until is None:
+            until = self.now + min(self.now - began, _MAX_YIELD)
+            self._retried[tenant] = began, until
+        return self.now < until
 
     def begin(self, tenant: int) -> None:
         """Count one more leased record for a tenant."""

@@ -129,6 +129,7 @@ class MemberCalls(Calls):
         takes_replays: bool = False,
         replay: bus_pb2.ReplayOffer | None = None,
         own_topics: bool = False,
+        calls: int = 0,
     ) -> bus_pb2.SubscribeStart:
         """Build the first message of a member."""
         return bus_pb2.SubscribeStart(
@@ -145,6 +146,7 @@ class MemberCalls(Calls):
             takes_replays=takes_replays,
             replay=replay,
             own_topics=own_topics,
+            calls=calls,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )
 

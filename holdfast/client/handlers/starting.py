@@ -111,6 +111,7 @@ class Starter:
             prefetch_bytes=options.prefetch_bytes,
             queues=True,
             concurrency=options.at_risk,
+            calls=options.concurrency if options.batch else 0,
             member_id=member_id,
             static_grace=static_grace,
             lets_go=options.lets_go,

@@ -80,6 +80,7 @@ class GroupDefinition:
             (default), "latest", a datetime with a time zone, or a cut.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record. The default is
             50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000.
+            From 50,000 on, settled records count only towards a fixed limit of 1,000,000.
         max_retrying: records of a partition that wait for another attempt: 1 to
             16,384; default 4,096.
         fair_by: "key", or the name of the header that identifies a record's tenant. Tenants then take turns.

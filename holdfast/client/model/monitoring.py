@@ -107,6 +107,7 @@ class Summary:
             a sentence with the count and the last error.
         recent_losses: with ``failures_only``, the groups that have missed records in the last day. Each has
             the text of ``GroupInfo.missed_in_words``.
+        near_pauses: with ``failures_only``, the groups in which a partition may soon pause, and why.
     """
 
     as_of: datetime
@@ -117,6 +118,7 @@ class Summary:
     route_rates: Mapping[str, float]
     failing_filters: Mapping[str, str] = field(default_factory=dict)
     recent_losses: Mapping[str, str] = field(default_factory=dict)
+    near_pauses: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +214,7 @@ def from_summary(answer: pb.GetSummaryResponse) -> Summary:
         dict(answer.route_rates),
         dict(answer.failing_filters),
         dict(answer.recent_losses),
+        dict(answer.near_pauses),
     )
 
 

@@ -163,6 +163,10 @@ class ActivityService(Service):
         if request.failures_only:
             self._add_failing_filters(answer, page)
             self._add_recent_losses(answer, page)
+            near = [
+                it for it in scanner.scan.near_pauses.items() if self._policy.may(Need(None, "group", it[0]))
+            ]
+            answer.near_pauses.update(dict(near[page]))
 
     def _add_failing_filters(self, answer: pb.GetSummaryResponse, page: slice) -> None:
         since_us = self._group_scan.as_of_us - FAILING_FOR.total_seconds() * 1_000_000

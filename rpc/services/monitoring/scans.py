@@ -8,12 +8,14 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
-from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
+from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.monitoring.near_pause import near_pause
 from holdfast.storage import groups, members, partitions, topics
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import groups_pb2
@@ -57,7 +59,7 @@ class Scan(Generic[_T]):
     Attributes:
         totals: the counter of each name, from which its rate follows.
         dead_letters: records that wait, by dead-letter topic; only a scan of groups fills it.
-        filter_errors, missed: of the groups that have any; only a scan of groups fills them.
+        filter_errors, missed, near_pauses: of the groups that have any; only a scan of groups fills them.
         rows: how many rows the scan has read.
     """
 
@@ -66,6 +68,7 @@ class Scan(Generic[_T]):
     dead_letters: dict[str, int] = field(default_factory=dict)
     filter_errors: dict[str, groups_pb2.FilterErrors] = field(default_factory=dict)
     missed: dict[str, groups_pb2.MissedRecords] = field(default_factory=dict)
+    near_pauses: dict[str, str] = field(default_factory=dict)
     rows: int = 0
 
 
@@ -170,7 +173,11 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
                         scan.filter_errors[name] = about.filter_errors
                     if about.HasField("missed_records"):
                         scan.missed[name] = about.missed_records
-                    _count_group(scan, lags, name, seats[name], about.definition.dead_letter_topic)
+                    flows = list(lags.group(name))
+                    if any(it.records for it in flows) and (rules := reading_rules(row.definition)[0]):
+                        texts = (near_pause(reader, name, rules, it) for it in flows if it.records)
+                        scan.near_pauses.update((name, text) for text in texts if text)
+                    _count_group(scan, flows, name, seats[name], about.definition.dead_letter_topic)
         if len(names) < _STEP:
             break
         after = names[-1]
@@ -185,8 +192,7 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
         yield
 
 
-def _count_group(scan: Scan[GroupCount], lags: LagReader, name: str, seats: int, dead: str) -> None:
-    flows = list(lags.group(name))
+def _count_group(scan: Scan[GroupCount], flows: list[FlowLag], name: str, seats: int, dead: str) -> None:
     scan.found[name] = GroupCount(
         tuple(dict.fromkeys(flow.topic for flow in flows)),
         seats,

@@ -177,7 +177,9 @@ class Log:
             item = flow.retries.add(
                 offset=charge.offset, cause=charge.cause, delay_ms=charge.delay_ms, lane=charge.queue_id
             )
-            _, last = next_row(rows.get(charge.offset), item, self.definition, _flow(op.partition), stamp_us)
+            _, last = next_row(
+                rows.get(charge.offset), item, self.definition, _flow(op.partition), stamp_us, LATEST
+            )
             if last and buries and charge.offset not in settled:
                 item.dead = True
                 letters.append(encode_batch([self.records[op.partition][charge.offset][1]]))

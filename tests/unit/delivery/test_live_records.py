@@ -164,10 +164,10 @@ def test_floors_are_told_to_those_who_settled(ordering: int) -> None:
 
 @pytest.mark.parametrize("why", ["leaving", "aside"])
 def test_what_becomes_free_wakes_others_when_who_frees_it_takes_nothing(why: str) -> None:
-    world, a = one(KEY, ack_timeout_ms=600_000)
+    world, a = dying(attempts=2, ack_timeout_ms=600_000)
     world.publish("t", 0, b"k")
     world.run()
-    b = Client(world, "b")
+    b = Client(world, "b", credits=0)
     world.run()
     if why == "aside":
         dead = Client(world, "dead")
@@ -184,6 +184,7 @@ def test_what_becomes_free_wakes_others_when_who_frees_it_takes_nothing(why: str
     world.run()
     assert a.session is not None
     assert b.session is not None
+    world.leader.credit(b.session, 10)
     if why == "leaving":
         world.leader.say_goodbye(a.session)
     woken: list[str] = []
@@ -638,7 +639,7 @@ def a_paused(client: Client) -> list[bus_pb2.Paused]:
 
 
 def test_a_dead_member_is_charged_for_what_it_may_have_begun() -> None:
-    world, a = one(KEY, start={"concurrency": 2})
+    world, a = dying(attempts=2, start={"concurrency": 2})
     world.publish("t", 0, *(b"%d" % n for n in range(10)))
     world.run()
     assert len(a.handed) == 10
@@ -653,7 +654,8 @@ def test_a_dead_member_is_charged_for_what_it_may_have_begun() -> None:
         1: (1, 1, State.SUSPECT),
     }
     assert b.session is not None
-    # What may have killed it travels alone.
+    # What may have killed it travels alone. Only a member that is new takes the other records first.
+    b.session.holder.suspect_turns.is_new = False
     world.leader.credit(b.session, 100)
     world.run()
     assert b.seen == [("t", 0, 0)]
@@ -666,14 +668,14 @@ def test_a_dead_member_is_charged_for_what_it_may_have_begun() -> None:
     assert set(b.attempts.values()) == {0, 1}
 
 
-def test_a_record_that_kills_its_process_dies_and_charges_its_neighbours_once() -> None:
+def test_a_record_that_kills_its_process_dies_and_charges_its_neighbours_twice() -> None:
     world, a = dying(attempts=3, start={"concurrency": 4})
     world.publish("t", 0, *(b"%d" % n for n in range(8)))
     world.run()
     poison = world.values["t", 0, 2]
     client, deaths = a, 0
     for n in range(60):
-        bad = [p for p in client.handed if client.handed[p].value == poison]
+        bad = [p for p in list(client.handed)[:4] if client.handed[p].value == poison]
         if bad:
             client.disconnect()
             deaths += 1

@@ -20,6 +20,7 @@ from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.outcomes import Nacked
+from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
 from holdfast.cluster.group_definition import Ordering, Semantics
 from holdfast.errors import AlreadySettledError, LeaseExpiredError, NotDeliveredError
 from holdfast.records import check_batch, decode_batch
@@ -32,6 +33,8 @@ from holdfast.v1 import bus_pb2, log_pb2
 from .scheduler_kit import TOPIC, Charge, Op, World, defined, unpack
 
 RELEASE = bus_pb2.NACK_KIND_RELEASE
+#: With these options, the first loss makes a record a suspect.
+TWO_ATTEMPTS = {"max_attempts": 2, "dead_letter_topic": "dead"}
 
 
 def keyed(**more: object) -> World:
@@ -208,7 +211,7 @@ def test_what_was_due_before_the_leader_began_is_found_by_whoever_asks(
     make: type, cause: log_pb2.RetryCause
 ) -> None:
     """Nothing else happens: who is told that there is nothing does not ask again."""
-    w = make()
+    w = make(**TWO_ATTEMPTS)
     a = w.member("a")
     w.append(b"k", b"l")
     assert w.offsets(a) == [0, 1]
@@ -216,9 +219,10 @@ def test_what_was_due_before_the_leader_began_is_found_by_whoever_asks(
     w.log.apply(Op(0, ranges=[(1, 2)]), w.stamp_us)
     w.group.open(w.log, 0)  # another leader
     b = w.member("b")
-    fetched = w.fetched(b)
-    assert fetched is not None, "it is to ask again"
-    assert not fetched.records
+    if cause == log_pb2.RETRY_CAUSE_LOST:
+        fetched = w.fetched(b)
+        assert fetched is not None, "it is to ask again"
+        assert not fetched.records
     assert w.offsets(b) == [0]
     assert w.fetched(b) is None
 
@@ -493,7 +497,7 @@ def test_after_a_reload_the_rows_decide(make: type) -> None:
 
 
 def test_the_first_records_of_the_dead_are_charged_the_others_not() -> None:
-    w = keyed()
+    w = keyed(**TWO_ATTEMPTS)
     a = w.member("a", concurrency=2)
     w.append(*(b"%d" % n for n in range(5)))
     w.offsets(a)
@@ -506,6 +510,7 @@ def test_the_first_records_of_the_dead_are_charged_the_others_not() -> None:
     assert {o: row.attempts for o, row in w.log.retries(0).items()} == {1: 1, 2: 1}
     b = w.member("b", concurrency=2)
     c = w.member("c", concurrency=2)
+    b.suspect_turns.is_new = c.suspect_turns.is_new = False  # They were members before the death.
     assert w.offsets(b) == [1], "alone"
     assert w.group.aside is b
     assert w.offsets(b) == []
@@ -523,13 +528,17 @@ def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
     a, b, c = w.member("a", credits=1), w.member("b", credits=3), w.member("c", credits=1)
     w.append(*(b"%d" % n for n in range(8)))
     assert w.offsets(a) == [0]
+    w.apply(w.flow.drop_member(a, {0}), log_pb2.RETRY_CAUSE_LOST)
+    a.credits = 1
+    assert w.offsets(a) == [0]
     assert w.offsets(b) == [1, 2, 3]
+    assert w.offsets(c) == [4]
     a.gone = True
     w.apply(w.flow.drop_member(a, {0}), log_pb2.RETRY_CAUSE_LOST)
     b.credits = c.credits = 5
     assert w.offsets(b) == []
     assert w.group.aside is b
-    assert w.offsets(c) == [4, 5, 6, 7]
+    assert w.offsets(c) == [5, 6, 7]
     w.flow.settle(b, 0, [(1, 3)])
     assert w.offsets(b) == []
     w.flow.settle(b, 0, [(3, 4)])
@@ -542,8 +551,20 @@ def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
     assert w.group.aside is c
 
 
+def test_an_idle_member_relieves_the_one_that_is_set_aside() -> None:
+    w = keyed(**TWO_ATTEMPTS)
+    dead, busy = w.member("dead", credits=1), w.member("busy")
+    w.append(b"0", b"1")
+    assert (w.offsets(dead), w.offsets(busy)) == ([0], [1])
+    w.apply(w.flow.drop_member(dead, {0}), log_pb2.RETRY_CAUSE_LOST)
+    w.append(b"2")
+    assert w.offsets(busy) == []
+    assert w.offsets(w.member("idle", suspect_turns=SuspectTurns(is_new=False))) == [0]
+    assert w.offsets(busy) == [2]
+
+
 def test_the_owner_takes_its_own_suspects() -> None:
-    w = in_order()
+    w = in_order(**TWO_ATTEMPTS)
     a = w.member("a")
     w.append(*[b""] * 4)
     w.offsets(a)

@@ -241,8 +241,8 @@ def test_what_retention_has_dropped_is_settled_by_a_floor(replica: Replica) -> N
         (NACK, 250, WAITING, 250, 1, 0),
         (EXPIRED, None, WAITING, "backoff", 1, 0),
         (EXPIRED, 7, WAITING, 7, 1, 0),
-        (LOST, None, SUSPECT, 0, 1, 1),
-        (LOST, 99, SUSPECT, 0, 1, 1),
+        (LOST, None, WAITING, 0, 1, 1),
+        (LOST, 99, WAITING, 0, 1, 1),
         (PARK, None, PARKED_FOR_GOOD, None, 0, 0),
         (PARK, 5_000, PARKED, 5_000, 0, 0),
         (REJECT, None, WAITING, 0, 1, 0),  # waits to be proposed as a dead letter
@@ -301,6 +301,15 @@ def test_attempts_add_up_and_the_wait_grows(replica: Replica) -> None:
     assert row.first_failed_us == first
     assert [text for _, text in row.errors] == ["e4", "e5", "e6", "e7", "e8"]
     assert wait > 50_000
+
+
+@pytest.mark.parametrize(("level", "first"), [(5, SUSPECT), (6, WAITING)])
+def test_the_second_loss_makes_a_suspect_from_level_6(replica: Replica, level: int, first: int) -> None:
+    replica.follow(level)
+    define(replica, "g")
+    for state in (first, SUSPECT):
+        replica.do(settle("g", flow(retries=[item(5, LOST)])))
+        assert waiting(replica.w, "g")[5].state == state
 
 
 def test_losses_are_counted_apart(replica: Replica) -> None:

@@ -163,7 +163,8 @@ class World:
         if exhausted or it.cause == LET_GO:
             pass
         elif it.cause == LOST:
-            row.state = State.SUSPECT
+            if row.losses > 1 or row.attempts + 1 == definition.max_attempts:
+                row.state = State.SUSPECT
         elif it.cause == REJECT or (it.cause == PARK and delay_us is None):
             row.state, row.due_us = State.PARKED_FOR_GOOD, NEVER_US
         elif it.cause == PARK:

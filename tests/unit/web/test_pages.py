@@ -496,6 +496,19 @@ async def test_a_start_time_that_retention_removed_shows_in_the_api_and_before_a
     assert "Retention has already removed 1 record" in await get(shop, "/groups/billing/move", to=start)
 
 
+async def test_the_overview_warns_before_retries_pause_a_partition(shop):
+    await shop.bus.create_group("g", GroupDefinition(topics=["orders"], ordering="none", max_retrying=4))
+
+    @shop.test.subscriber("orders", group="g", ordering="none")
+    async def fail(record: holdfast.Record) -> None:
+        raise holdfast.RetryLater(600)
+
+    for warns in (False, True):
+        await shop.bus.publish("orders", "x")
+        await shop.test.advance(60)
+        assert ("(max_retrying). The partition pauses at 4." in words(await get(shop, "/"))) == warns
+
+
 async def test_missed_records_show_on_the_groups_page_and_for_a_day_in_the_overview(shop):
     await shop.bus.publish("orders", "gone")
     await shop.bus.delete_topic("orders")

@@ -1,0 +1,76 @@
+"""Shares one member's time between retries and first attempts: while both wait, each gets half.
+
+Turns by count would not be fair, because one retry can take as long as thousands of healthy calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from holdfast.cluster.delivery.log.keys import PartitionKey
+
+#: Every fetch looks at the member's retries, so only this many beyond its calls are timed.
+_MOST_QUEUED = 128
+#: The measured times fade by this factor with each retry that ends.
+_FADING = 0.9
+
+
+@dataclass(slots=True)
+class RetryShare:
+    """Measures the time that a member spends on retries, and says how many more it may be sent."""
+
+    #: How many retries it can run at once.
+    calls: int = 1
+    #: It settles each call by itself. Other members may wait for further records before they settle any.
+    is_handler: bool = False
+    #: It has paused, and was sent nothing since. A single credit is then for the trial of its breaker.
+    has_paused: bool = False
+    #: The last fetch left a due retry for other members.
+    has_left_some: bool = False
+    #: How many records it was sent.
+    sent: int = 0
+    #: For each retry: how many records have ended when it begins, and whether the member still has it.
+    held: dict[tuple[PartitionKey, int], tuple[int, Callable[[], bool]]] = field(default_factory=dict)
+    #: The seconds of calls that retries have taken beyond their half.
+    debt: float = 0.0
+    _held_seconds: float = 0.0
+    _running_seconds: float = 0.0
+    _ended: int = 0
+    _at: float = 0.0
+
+    def add(self, key: PartitionKey, offset: int, ahead: int, is_held: Callable[[], bool]) -> None:
+        """Begin to time a retry, which runs once ``ahead`` more records have ended."""
+        if len(self.held) < self.calls + _MOST_QUEUED:
+            self.held[key, offset] = self._ended + ahead, is_held
+
+    def measure(self, in_flight: int, now: float) -> None:
+        """Account for the time since the last fetch, and forget the retries that have ended."""
+        if self.held or self.debt:
+            seconds, before = max(0.0, now - self._at), len(self.held)
+            running = min(self.calls, sum(at <= self._ended for at, _ in self.held.values()))
+            self.debt = max(0.0, self.debt + (running - self.calls / 2) * seconds)
+            self.held = {place: it for place, it in self.held.items() if it[1]()}
+            fading = _FADING ** (before - len(self.held))
+            self._held_seconds = (self._held_seconds + before * seconds) * fading
+            self._running_seconds = (self._running_seconds + running * seconds) * fading
+        self._at, self._ended, self.has_left_some = now, self.sent - in_flight, False
+
+    def owed(self, in_flight: int, credits: int) -> int:
+        """Return how many retries go before first attempts now."""
+        if self.debt or (self.has_paused and credits == 1):
+            return 0
+        most, half = min((in_flight + credits) / 2, self.calls + _MOST_QUEUED), self.calls / 2
+        if self._running_seconds:
+            # Quick retries mostly wait behind prefetched records, so it takes more to fill half the calls.
+            most = min(most, half * self._held_seconds / self._running_seconds)
+        elif self.is_handler and not self._held_seconds:
+            most = min(most, half)
+        return max(1, int(most)) - len(self.held)
+
+    def spare(self, in_flight: int, credits: int) -> int:
+        """Return how many retries may follow when no first attempt can be sent."""
+        if not self.is_handler:
+            return credits
+        # The ack of a first attempt may free the next record of its key, which must find a free call.
+        return (self.calls // 2 if in_flight > len(self.held) else self.calls) - len(self.held)

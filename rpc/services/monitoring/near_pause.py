@@ -1,0 +1,25 @@
+"""Warns of partitions in which waiting records have used half of a limit at which delivery pauses."""
+
+from __future__ import annotations
+
+from holdfast.cluster.delivery.log.lag import FlowLag
+from holdfast.cluster.group_definition import Definition
+from holdfast.storage import acks, bits, flow_keys
+from holdfast.storage.port import Reader
+
+
+def near_pause(reader: Reader, group: str, definition: Definition, flow: FlowLag) -> str:
+    """Describe the limit that a partition is approaching, or return an empty text."""
+    uses = [(flow.retrying, definition.max_retrying, "wait for a retry or are parked (max_retrying)")]
+    # A short window fills up in ordinary work too.
+    may_warn = flow.retrying or definition.max_ahead > definition.max_unacked
+    if may_warn and 2 * (flow.end - flow.floor) >= definition.max_unacked:
+        chunks = acks.scan(reader, flow_keys.flow_key(group, *flow.key))
+        top = max((at * bits.CHUNK_BITS + value.bit_length() for at, value in chunks), default=flow.floor)
+        uses += [
+            (top - flow.floor - 1, definition.max_ahead, f"have passed the unsettled offset {flow.floor}"),
+            (flow.records - flow.end + top, definition.max_unacked, "are held back (max_unacked)"),
+        ]
+    used, limit, what = max(uses, key=lambda use: use[0] / use[1])
+    text = f"{used:,} records of {flow.topic}[{flow.key[1]}] {what}. The partition pauses at {limit:,}"
+    return text if 2 * used >= limit else ""

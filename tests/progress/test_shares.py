@@ -1,0 +1,111 @@
+"""Retries and first attempts share a worker's time, and a killed worker stalls no other."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from holdfast import Breaker, Record, Retry, RetryLater, subscriber
+from holdfast.testing import TestBus
+
+
+async def publish(bus: TestBus, value: bytes, records: int, keys: int = 0) -> None:
+    async with bus.transaction() as transaction:
+        for number in range(records):
+            transaction.publish("t", value, value + b"%d" % (number % (keys or records)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("slots", "bad", "keys", "options"),
+    [
+        (16, 1_000, 0, {}),
+        (1, 20, 0, {}),
+        (3, 50, 0, {"ordering": "none"}),
+        (4, 50, 4, {}),
+        (4, 50, 0, {"prefetch": 40}),
+        (4, 50, 0, {"batch": 3}),
+        (4, 50, 0, {"fair_by": "key"}),
+    ],
+    ids=str,
+)
+async def test_each_kind_gets_its_part(slots: int, bad: int, keys: int, options: dict[str, Any]) -> None:
+    spent = {b"good": 0.0, b"bad": 0.0}
+
+    async def one(record: Record) -> None:
+        if record.value == b"bad" and record.attempt == 1:
+            raise RetryLater
+        seconds = 10 if record.value == b"bad" else 1
+        await bus.clock.sleep(seconds)
+        spent[record.value] += seconds
+        if record.value == b"bad":
+            raise RetryLater
+
+    async def many(records: list[Record]) -> None:
+        await one(records[0])
+
+    async with TestBus() as bus:
+        handle = many if "batch" in options else one
+        bus.subscriber("t", group="g", concurrency=slots, **{"ordering": "key", **options})(handle)
+        await publish(bus, b"bad", bad)
+        await bus.advance(15)
+        await publish(bus, b"good", 160 * slots * options.get("batch", 1), keys)
+        await bus.advance(20)
+        spent.update(dict.fromkeys(spent, 0.0))
+        await bus.advance(140)
+    good, retries = (seconds / (140 * slots) for seconds in spent.values())
+    print(f"healthy records had {good:.0%} of the time, and retries {retries:.0%}")
+    assert good >= 0.4
+    assert retries >= 0.3
+
+
+async def test_the_trial_of_a_breaker_is_a_first_attempt() -> None:
+    async with TestBus() as bus:
+
+        @bus.subscriber("t", group="g", ordering="key", concurrency=16, breaker=Breaker(rest=5))
+        async def handle(record: Record) -> None:
+            if record.value == b"bad":
+                raise RetryLater
+
+        await publish(bus, b"bad", 5)
+        await bus.advance(45)
+        await publish(bus, b"good", 20)
+        await bus.advance(6)
+        assert sum(record.value == b"good" for record in bus.calls("g")) == 20
+
+
+async def test_a_survivor_with_a_long_call_takes_lost_and_new_records() -> None:
+    @subscriber("t", group="g", ordering="none", concurrency=4)
+    async def handle(record: Record) -> None:
+        await bus.clock.sleep(600)
+
+    async with TestBus() as bus:
+        victim = bus.include(handle)
+        await bus.publish("t", b"lost")
+        await bus.settle()
+        bus.kill(victim)
+        bus.include(handle)
+        for value in (b"long", b"new"):
+            await bus.publish("t", value)
+            await bus.advance(5)
+        assert [record.value for record in bus.calls("g")] == [b"lost", b"long", b"lost", b"new"]
+
+
+@pytest.mark.parametrize("attempts", [2, 3, 5])
+async def test_a_record_that_kills_is_the_only_dead_letter(attempts: int) -> None:
+    @subscriber(
+        "t", group="g", ordering="key", concurrency=8, retry=Retry(attempts=attempts), dead_letter="d"
+    )
+    async def handle(record: Record) -> None:
+        if record.value == b"kills":
+            bus.clock.call_later(0.1, lambda: bus.kill(bus.members[0]))
+        await bus.clock.sleep(1)
+
+    async with TestBus() as bus:
+        await publish(bus, b"kills", 1)
+        await publish(bus, b"good", 12)
+        for _ in range(attempts + 1):
+            bus.include(handle)
+            await bus.advance(30)
+        assert [record.value for record in bus.records("d")] == [b"kills"]
