@@ -18,7 +18,6 @@ from urllib.parse import quote, urlsplit
 import msgspec
 
 from holdfast import Breaker, Handler, ParkRecord, Record, Retry, RetryLater, subscriber
-from holdfast.client.model.handler_errors import RecordRefused
 from holdfast.common.redrives import origin
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.event_attributes import data_of, to_binary_headers
@@ -184,7 +183,7 @@ class _Endpoint:
         fate = "; it becomes a dead letter" if 0 < (retry.attempts or 0) <= record.attempt else ""
         place = format_place(record.topic, record.partition, record.offset)
         logger.warning("webhook %s: %s, attempt %d: %s%s", self._group, place, record.attempt, reason, fate)
-        return (RecordRefused if status in _REFUSALS else RetryLater)(delay, reason)
+        return RetryLater(delay, reason, opens_breaker=status not in _REFUSALS)
 
     def _disable(self) -> None:
         if not self._gone:

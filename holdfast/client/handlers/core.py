@@ -26,7 +26,7 @@ from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
-from holdfast.client.model.handler_errors import RecordRefused
+from holdfast.client.model.handler_errors import RetryLater
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
 
@@ -225,7 +225,7 @@ class RunnerCore:
                 self._halve(job, out)
             else:
                 verdict = self._verdicts.of(job, error, stopping=self._phase is not _Phase.RUNNING)
-                job.is_refused = isinstance(error, RecordRefused)
+                job.is_refused = isinstance(error, RetryLater) and not error.opens_breaker
                 self._tell(job, verdict, now, out, apart)
         self._fill(now, out)
         if self._ownership is not None:

@@ -37,18 +37,19 @@ class RetryLater(Exception):
     Args:
         delay: the seconds until the retry. The default comes from the group's retry policy.
         reason: kept with the record.
+        opens_breaker: pass False if the record is at fault, so that a breaker ignores this failure.
 
     Raises:
         InvalidArgumentError: the delay is out of range.
     """
 
-    def __init__(self, delay: Duration | None = None, reason: str = "") -> None:
+    opens_breaker = True
+
+    def __init__(
+        self, delay: Duration | None = None, reason: str = "", *, opens_breaker: bool = True
+    ) -> None:
         super().__init__(reason)
-        self.delay = check_delay(delay)
-
-
-class RecordRefused(RetryLater):
-    """Asks for a retry of a record that a working receiver has refused. The breaker ignores this failure."""
+        self.delay, self.opens_breaker = check_delay(delay), opens_breaker
 
 
 class PayloadError(Exception):
