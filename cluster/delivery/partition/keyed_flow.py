@@ -178,7 +178,8 @@ class KeyedFlow(Flow):
             return True
         if offset in self.leases.held:
             if offset in self._ghosts:
-                self.key_queues.defer(queue_id, offset)
+                # A record that was removed meanwhile has lost its key, but its lease still holds the queue.
+                self.key_queues.defer(self.leases.held[offset][2], offset)
             return True
         row = self.retrying.get(offset)
         if row is None:

@@ -181,3 +181,17 @@ def test_a_dead_letter_that_is_on_its_way_to_the_log_does_not_escape_an_erase():
     world.advance(1)
     assert [letter.record.key for letter in world.letters("dead")] == [b"bob"]
     assert (world.floor(), world.group.answers.refusals) == (2, 0)
+
+
+@pytest.mark.parametrize("kind", SETTLED_BY_ACKS)
+def test_a_seek_passes_a_removed_record_that_a_member_still_holds(kind):
+    world = World({"t": 1})
+    world.publish("t", 0, b"lamp", b"book", b"lamp")
+    client = join(world, **KINDS[kind])
+    remove(world, 0)
+    world.seek("t", 0, 0)
+    for _ in range(4):
+        world.settle_down()
+        client.ack(*client.handed)
+    world.settle_down()
+    assert world.floor() == 3
