@@ -17,6 +17,8 @@ from holdfast.v1 import log_pb2, peer_pb2
 
 #: Pause before the same leader is asked again, seconds.
 ASK_AGAIN = 0.005
+#: A replaced leader has so many seconds to answer. After a transfer it does, and its answer is certain.
+_LAST_ANSWERS = 0.5
 
 
 class Forwarding:
@@ -32,6 +34,8 @@ class Forwarding:
         self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
+        #: The leaders that were asked, each with the last time at which no other leader was known.
+        self._led_at: dict[str, float] = {}
         #: Nothing is sent to the leader before this monotonic time.
         self.blocked_until = 0.0
 
@@ -46,6 +50,7 @@ class Forwarding:
     def forward(self, leader: str, now: float) -> None:
         """Send the waiting proposals to the leader."""
         core = self._core
+        self._led_at[leader] = now
         waiting = self._queue.waiting
         while waiting:
             batch = self._next_batch(now)
@@ -100,13 +105,21 @@ class Forwarding:
         else:
             answer(proposal, None, error_from_proto(reply.error), 0)
 
+    def take_replaced(self, now: float) -> list[str]:
+        """Return the former leaders whose answers are no longer awaited, each once."""
+        self._led_at |= {each: now for each in self._led_at if self._core.leader_id in (None, each)}
+        replaced = [each for each, at in self._led_at.items() if now - at >= _LAST_ANSWERS]
+        for each in replaced:
+            del self._led_at[each]
+        return replaced
+
     def link_lost(self, node_id: str) -> None:
         gone = [key for key, (_, leader) in self._forwarded.items() if leader == node_id]
         for key in gone:
             proposal, _ = self._forwarded.pop(key)
             self._answers.fail(
                 proposal,
-                OutcomeUnknownError("the link to the leader broke before the outcome was known"),
+                OutcomeUnknownError("the leader was lost or replaced before the outcome was known"),
             )
 
     def sweep(self, now: float) -> None:

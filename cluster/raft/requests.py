@@ -404,6 +404,8 @@ class Requests:
         for proposal in self.waiters.expired(now):
             self._answers.fail(proposal, DeadlineExceededError(UNKNOWN_BY_NOW))
         self._forwarding.sweep(now)
+        for leader in self._forwarding.take_replaced(now):
+            self.link_lost(leader)
         give_up = self.waiters.give_up_at
         if give_up is not None and now >= give_up and not self._core.leading:
             for waiting in self.waiters.pop_all():

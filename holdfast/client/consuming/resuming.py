@@ -6,6 +6,7 @@ import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -14,6 +15,7 @@ import grpc
 
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.stored import ReplayMessage
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.time_window import event_window, missed_in_words
@@ -36,6 +38,8 @@ _SILENCE_SECONDS = 5.0
 #: A replay that follows checks for a new history after this long without a message. Its broker may be left
 #: over from the old history, and would stay silent for ever.
 _IDLE_SECONDS = 10.0
+#: A replay that follows looks for an election this often, and then gives its broker this long to answer.
+_ELECTION_SECONDS = 1.0
 #: With these errors, a promoted cluster says that it lacks something that the replay has read.
 _LACKS = (InvalidArgumentError, UnknownTopicError, UnknownPartitionError)
 
@@ -112,7 +116,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         # What a broker said tells more than that another one is down.
         said: HoldfastError | None = None
         while True:
-            call = nearer = None
+            call = nearer = watch = None
             answered = promoted = False
             try:
                 promoted = self._check_history()
@@ -125,6 +129,8 @@ class ResumingReplay(ABC, Generic[_Request]):
                     self._name_reached(request)
                 history_id, changes = connection.history.id, connection.history.changes
                 call = endpoint.replay(request)
+                if self._follow:
+                    watch = loop.create_task(self._cancel_if_frozen(endpoint, call))
                 while (response := await self._read(call)) is not None:
                     if response.rest.unconfirmed and not self._begun and endpoint is connection.near.known():
                         raise NoLeaderError(f"the near broker {endpoint.address} reaches no leader")
@@ -167,9 +173,11 @@ class ResumingReplay(ABC, Generic[_Request]):
             except HoldfastError as failed:
                 error = failed
             finally:
+                if watch is not None:
+                    watch.cancel()
                 if call is not None:
                     call.cancel()
-                del call  # it would keep gRPC alive while this waits
+                del call, watch  # it would keep gRPC alive while this waits
             if promoted and not answered and isinstance(error, _LACKS):
                 raise connection.history.error(f"the replay of {self._name} cannot continue: {error}")
             if not error.retriable and not self._lags(error):
@@ -234,6 +242,17 @@ class ResumingReplay(ABC, Generic[_Request]):
             raise history.error(f"the replay of {self._name} cannot continue; start a new one by time")
         self._history_changes = history.changes
         return False
+
+    async def _cancel_if_frozen(self, endpoint: Endpoint, call: Any) -> None:
+        """Cancel a call whose broker gives no status after an election, long before the keepalive would."""
+        connection, term = self._connection, self._connection.term
+        with suppress(grpc.aio.AioRpcError, grpc.aio.UsageError, HoldfastError):
+            while not connection.closed:
+                await asyncio.sleep(_ELECTION_SECONDS)
+                if await connection.newer_leader(term, besides=endpoint.address):
+                    term = connection.term
+                    await connection.verify(endpoint, _ELECTION_SECONDS)
+        call.cancel()
 
     def _look_later(self) -> None:
         self._idle = asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._look)

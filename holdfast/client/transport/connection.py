@@ -331,7 +331,7 @@ class Connection:
             raise cancelled
         if self._closed:
             raise ClosedError("the client has been closed") from None
-        return UnavailableError("the client reconnects, because the process forks or has slept")
+        return UnavailableError("the client reconnects, after a fork, a sleep or a silent broker")
 
     def any(self) -> Endpoint:
         """A broker believed to answer: the one that last did, else any.

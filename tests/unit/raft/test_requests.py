@@ -401,3 +401,16 @@ def test_forwards_that_a_former_leader_refuses_keep_their_order():
     sim.settle()
     assert sim.leader() is successor
     assert successor.values() == values
+
+
+def test_a_follower_stops_waiting_for_a_frozen_leader_soon_after_the_election() -> None:
+    sim = SimCluster(3, seed=7)
+    leader = sim.elect()
+    sim.run_for(0.1)
+    followers = [each.node_id for each in sim.followers()]
+    sim.network.partition([leader.node_id], followers, notice_after=None)
+    calls = [sim.propose(b"on its way", each, timeout=30.0) for each in followers]
+    reads = [sim.barrier(each, timeout=30.0) for each in followers]
+    sim.run_for(2.5)
+    assert all(isinstance(call.error, OutcomeUnknownError) for call in calls)
+    assert all(read.ok for read in reads)
