@@ -103,7 +103,7 @@ class LeaderCall:
             answer: bytes = await call
             return answer
         except grpc.aio.AioRpcError as error:
-            raise _failure(error, address, unknown_outcome if changes else no_leader) from error
+            raise failure(error, address, unknown_outcome if changes else no_leader) from error
         except asyncio.CancelledError:
             # Our own task was cancelled, or the leader was given up.
             if self._channel.given_up(call):
@@ -127,7 +127,7 @@ class LeaderCall:
             async for response in call:
                 yield response
         except grpc.aio.AioRpcError as error:
-            raise _failure(error, address, no_leader) from error
+            raise failure(error, address, no_leader) from error
         except asyncio.CancelledError:
             if self._channel.given_up(call):
                 raise no_leader(address) from None
@@ -159,6 +159,6 @@ def unknown_outcome(address: str) -> HoldfastError:
     )
 
 
-def _failure(error: grpc.aio.AioRpcError, address: str, lost: Lost) -> Exception:
+def failure(error: grpc.aio.AioRpcError, address: str, lost: Lost) -> Exception:
     details = status_details(error)
     return lost(address) if details is None else RemoteStatusError(error, details)

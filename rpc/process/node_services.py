@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import TypeVar, cast
 
 import grpc
@@ -149,7 +150,8 @@ class NodeServices:
                 "does",
                 node.admission.calls,
             )
-        node.groups.close()
+        async with node.groups.transferring() if drain_s else nullcontext():
+            node.groups.close()
         await self[SubscribeService].close()
         await node.chunks.close()
         await node.leader.close()

@@ -331,6 +331,10 @@ class FlowRows(ABC):
             self.cursor = self.window.floor
             self.seen = max(self.seen, self.cursor)
 
+    def extended_until(self, offset: int) -> float:
+        """Return the time to which a record's lease was extended, or 0."""
+        return self._extended.get(offset, 0.0)
+
     def _recharge(self, offset: int) -> Charged:
         row = self.retrying.get(offset)
         queue_id = 0 if row is None else row.queue_id

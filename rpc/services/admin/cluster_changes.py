@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -156,7 +157,8 @@ class MembershipService(Service):
             # A caller that retries takes this error for success, so an earlier removal must be committed.
             await self._change(lambda old: old, timeout)
             raise self._unknown(node_id, present)
-        await self._change(partial(_without, node_id), timeout)
+        async with self._node.groups.transferring() if node_id == self._topology.node_id else nullcontext():
+            await self._change(partial(_without, node_id), timeout)
 
     @_cluster_change("TransferLeadership", "transfer leadership")
     async def transfer(self, request: cluster_pb2.TransferLeadershipRequest, timeout: float) -> None:
@@ -181,7 +183,6 @@ class MembershipService(Service):
             raise FailedPreconditionError(f"{wanted} does not vote yet, so it cannot lead")
         if wanted == own or present.voters == {own}:
             return
-        self._engine.hand_over(wanted, timeout)
 
         def taken() -> bool:
             if self._engine.status().transfer_aborted:
@@ -192,8 +193,10 @@ class MembershipService(Service):
             leader = self._bridge.progress.leader_id
             return leader is not None and leader != own
 
-        if not await self._comes_about(taken, timeout):
-            raise DeadlineExceededError(f"{wanted or 'another broker'} has not taken over in time")
+        async with self._node.groups.transferring():
+            self._engine.hand_over(wanted, timeout)
+            if not await self._comes_about(taken, timeout):
+                raise DeadlineExceededError(f"{wanted or 'another broker'} has not taken over in time")
         winner = self._bridge.progress.leader_id or ""
         if wanted not in ("", winner):
             raise NoLeaderError(
@@ -218,7 +221,8 @@ class MembershipService(Service):
                     f"site {site} cannot take over: {member.node_id} {why}. Nothing was changed",
                     metadata={"node": member.node_id},
                 )
-        await self._change(partial(sites.switched, site=site, allow_fewer=request.allow_fewer), timeout)
+        async with self._node.groups.transferring():
+            await self._change(partial(sites.switched, site=site, allow_fewer=request.allow_fewer), timeout)
 
     @_cluster_change("RaiseLevel", "raise feature level")
     async def raise_level(self, request: cluster_pb2.RaiseLevelRequest, timeout: float) -> None:

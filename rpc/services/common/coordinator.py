@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.results import Progress, Role
-from holdfast.errors import HoldfastError, NoLeaderError, NotDeliveredError, UnavailableError
+from holdfast.errors import HoldfastError, NotDeliveredError, UnavailableError
+from holdfast.rpc.forwarding.leader_channel import moved
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.services.common.group_host import GroupHost, SessionClaim
 from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger(__name__)
+
+_STORE_LEASES_S = 2.0
 
 
 class Coordinator:
@@ -59,6 +67,22 @@ class Coordinator:
         host = self.current
         return {} if host is None else host.live.workloads()
 
+    @asynccontextmanager
+    async def transferring(self) -> AsyncIterator[None]:
+        """Store the leases of Receive for the next leader, and grant no new ones until the block ends."""
+        if (host := self.current) is None or host.store_leases is None:
+            yield
+            return
+        host.transfers += 1
+        try:
+            try:
+                await asyncio.wait_for(host.store_leases(), _STORE_LEASES_S)
+            except (TimeoutError, HoldfastError) as error:
+                logger.warning("records held through Receive may be delivered again early: %r", error)
+            yield
+        finally:
+            host.transfers -= 1
+
     def close(self) -> None:
         """End every session; clients are told to go to another broker."""
         self.closed = True
@@ -76,12 +100,3 @@ class Coordinator:
         host, self.current = self.current, None
         if host is not None:
             host.end(error)
-
-
-def moved(leader: str | None, address: str | None) -> NoLeaderError:
-    """Return the error that sends a member to the leader."""
-    facts = {} if leader is None else {"leader": leader}
-    if address is not None:
-        facts["leader_address"] = address
-    where = "" if leader is None else f"; the leader is {leader}"
-    return NoLeaderError(f"this broker does not lead{where}; subscribe there", metadata=facts)

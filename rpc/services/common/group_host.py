@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
@@ -67,6 +67,9 @@ class GroupHost:
         self._waits: set[asyncio.Task[None]] = set()
         #: Why it is over; None: it is not.
         self.ended: HoldfastError | None = None
+        #: The number of planned changes of leader under way, and what each of them awaits first.
+        self.transfers = 0
+        self.store_leases: Callable[[], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(

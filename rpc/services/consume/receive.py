@@ -129,6 +129,9 @@ class ReceiveService(Service):
                 item.text: error for item in items
             }  # the group is gone, say: others are settled all the same
 
+    async def _store_leases(self) -> None:
+        await asyncio.gather(*[each.store_leases() for each in self._groups.values()])
+
     async def _catch_up(self, group: str) -> None:
         """Check the name of a group, and wait until all that earlier leaders committed is visible."""
         check_name(group, what="group", field="group")
@@ -139,7 +142,7 @@ class ReceiveService(Service):
         await self._catch_up(group)
         host = self._node.groups.host()
         if host is not self._host:
-            self._host = host
+            self._host, host.store_leases = host, self._store_leases
             self._groups.clear()
         for name in [name for name, receivers in self._groups.items() if receivers.empty]:
             del self._groups[name]

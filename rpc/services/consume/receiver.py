@@ -158,6 +158,20 @@ class Receiver:
         finally:
             self._settling.pop(number, None)
 
+    async def store_leases(self, state: GroupState) -> None:
+        """Park the held records until their leases end, which costs no attempt and binds the next leader."""
+        items, timeout_at = [], self.session.renewed + state.definition.ack_timeout_ms / 1000
+        # The last record goes first, because a park voids the later leases of an ordered partition.
+        for received in reversed(self.answer.records if self.answer else ()):
+            token = decode(received.token)
+            if (partition := state.partitions.get(token.handled.key)) is not None:
+                left = max(timeout_at, partition.flow.extended_until(token.offset)) - self._loop.time()
+                park = bus_pb2.Nack(slot=token.slot, lease=token.lease, offset=token.offset)
+                park.kind, park.error = bus_pb2.NACK_KIND_PARK, "held by a caller during a change of leader"
+                park.delay_ms = max(0, int(left * 1000))
+                items.append(Item(received.token, token, park))
+        await self.settle(items)
+
     def renew(self) -> None:
         """Send the group a heartbeat if the receiver is idle."""
         if self.idle:

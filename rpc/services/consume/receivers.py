@@ -25,6 +25,7 @@ from holdfast.errors import (
     HistoryChangedError,
     HoldfastError,
     LeaseExpiredError,
+    NoLeaderError,
     OverloadedError,
 )
 from holdfast.rpc.access.consuming import MemberAccess
@@ -235,6 +236,11 @@ class Receivers:
             errors |= dict.fromkeys(lost, error)
         return {handled[record]: error for record, error in errors.items()}
 
+    async def store_leases(self) -> None:
+        """Store the leases of all callers in the log."""
+        holding = [each for each in self._receivers.values() if each.session.holder.in_flight]
+        await asyncio.gather(*[each.store_leases(self._state) for each in holding if not each.session.ended])
+
     # -- members ----------------------------------------------------------------
 
     @property
@@ -257,6 +263,8 @@ class Receivers:
         """
         if self._host.ended is not None:
             raise self._host.ended.copy()
+        if self._host.transfers:
+            raise NoLeaderError("this broker is transferring its leadership; retry")
 
     def _look(self, request: bus_pb2.ReceiveRequest) -> bool:
         """Add a receiver if none is idle or joining; return True if none is idle and the limit is reached.

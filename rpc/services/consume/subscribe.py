@@ -26,12 +26,11 @@ from holdfast.errors import (
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.identify import FORWARDED
 from holdfast.rpc.access.rules import Free
-from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
+from holdfast.rpc.forwarding.leader_channel import RemoteStatusError, moved
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, invalid
 from holdfast.rpc.overload.egress import EgressStream
-from holdfast.rpc.services.common.coordinator import moved
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.consume.after_restore import ReturningMembers

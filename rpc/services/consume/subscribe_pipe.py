@@ -8,10 +8,10 @@ from typing import Any
 
 import grpc
 
-from holdfast.errors import HoldfastError, NoLeaderError
 from holdfast.rpc.access.identify import passed_on
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
-from holdfast.rpc.forwarding.leader_channel import LeaderChannel, RemoteStatusError, status_details
+from holdfast.rpc.forwarding.leader_call import failure, no_leader
+from holdfast.rpc.forwarding.leader_channel import LeaderChannel
 from holdfast.rpc.overload.egress import EgressStream
 from holdfast.v1 import bus_pb2
 
@@ -54,14 +54,11 @@ class LeaderPipe:
                 # Before the next one is read: it stays with the leader until there is room.
                 await egress.turn()
         except grpc.aio.AioRpcError as error:
-            details = status_details(error)
-            if details is None:
-                raise _lost(address) from error
-            raise RemoteStatusError(error, details) from error
+            raise failure(error, address, no_leader) from error
         except asyncio.CancelledError:
             # Our own task was cancelled, or `leader_is` gave up the call.
             if self._channel.given_up(call):
-                raise _lost(address) from None
+                raise no_leader(address) from None
             raise
         finally:
             self._channel.end(call)
@@ -78,10 +75,3 @@ async def _chain(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[byte
     yield first
     async for item in rest:
         yield item
-
-
-def _lost(address: str) -> HoldfastError:
-    return NoLeaderError(
-        f"the leader at {address} cannot be reached or has changed; subscribe again",
-        metadata={"leader_address": address},
-    )
