@@ -75,7 +75,11 @@ class StandIn:
             return node.channel(self._called, on_request)
 
         client._effects = replace(
-            self._effects, channel=connect, credentials=no_credentials, wall_us=self._broker.times.wall_us
+            self._effects,
+            channel=connect,
+            credentials=no_credentials,
+            wall_us=self._broker.times.wall_us,
+            checks_leases=False,
         )
         client._host = _Host(self._host, self._stop, self._joined)
         client.clock = clock

@@ -81,9 +81,9 @@ def resume(
 
 
 def died(session: Session, earlier: Session) -> bool:
-    """Tell whether a member may have crashed on a record: it is static, and returns without records."""
+    """Tell whether a member may have crashed on a record: it is static, and returns as a new process."""
     fixed = session.hello.grace_ms is not None
-    return fixed and not session.hello.holding and not earlier.blameless
+    return fixed and not (session.hello.holding or session.hello.welcomed or earlier.blameless)
 
 
 def _hold(

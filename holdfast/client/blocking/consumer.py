@@ -40,9 +40,9 @@ class SyncConsumer(ABC, Generic[_M]):
         return self._membership.readers.handle_of(self)
 
     def __iter__(self) -> Iterator[Record]:
-        consumer = self._itself
+        consumer, may_begin = self._itself, self._membership.may_begin
         try:
-            while True:
+            while may_begin() or consumer._run(consumer._membership.wait_for_leases()):
                 record = consumer._fetched.next()
                 if record is not None:
                     yield settled_through(record, consumer)

@@ -25,6 +25,8 @@ _SILENCE_SECONDS = 1.0
 _STILL_SECONDS = 1.4
 #: An idle member that stood still puts off the check of its leader for so many rounds of silence.
 _UNCHECKED_ROUNDS = 20
+#: Each join resets the backoff, so a lasting internal error needs its own pause. Leases outlast this one.
+_AFTER_A_BUG_SECONDS = 1.0
 
 Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
 
@@ -116,6 +118,7 @@ class GroupStream:
     async def _run(self) -> None:
         backoff = self._connection.backoff()
         give_up: float | None = None
+        has_joined = False
         patience = self._timeout if self._give_up_after is None else min(self._timeout, self._give_up_after)
         while True:
             began = self._loop.time()
@@ -127,7 +130,7 @@ class GroupStream:
             except HoldfastError as failed:
                 error = failed.copy()  # which keeps no call alive
             if self._stream is not None:
-                began, give_up = self._loop.time(), None
+                began, give_up, has_joined = self._loop.time(), None, True
             self._stream = None
             self._disconnected()
             try:
@@ -137,11 +140,14 @@ class GroupStream:
                 error = failed.copy()
             if give_up is None and self._give_up_after is not None:
                 give_up = began + self._give_up_after
-            if not error.retriable or (give_up is not None and self._loop.time() >= give_up):
+            is_bug = has_joined and isinstance(error, InternalError)
+            if not (error.retriable or is_bug) or (give_up is not None and self._loop.time() >= give_up):
                 self._fail(error)
                 return
             self._tell(Disconnected(error))
-            await asyncio.sleep(backoff.after(error))
+            if is_bug:
+                logger.warning("a member's stream to %s has failed; it joins again: %s", self._server, error)
+            await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
 
     async def _check_cluster(self, timeout: float) -> None:
         """Check that the cluster can serve this stream, before each attempt to connect."""

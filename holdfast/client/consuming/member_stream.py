@@ -14,6 +14,7 @@ from holdfast.client.consuming.deliveries import Deliveries
 from holdfast.client.consuming.fetch_ahead import FetchAhead
 from holdfast.client.consuming.group_stream import GroupStream, Stream
 from holdfast.client.consuming.in_flight import InFlightRecords, Nack, Slot
+from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
 from holdfast.client.consuming.reused_offsets import ReusedOffsets
 from holdfast.client.model.events import (
     AckRefused,
@@ -131,7 +132,10 @@ class MemberStream(GroupStream):
         #: The last Settle said that nobody waits for it.
         self._said_may_wait = False
         self._heartbeat_s = 1.0
-        self._said = 0.0
+        self._said = self._last_heartbeat = 0.0
+        self._is_joining = True
+        self._lease_clock = LeaseClock(connection.effects.wall_us)
+        self.may_begin = self._lease_clock.is_valid
         #: Names this connection in transactions; empty between connections.
         self.session = ""
         #: Once welcomed: what the group is.
@@ -203,8 +207,9 @@ class MemberStream(GroupStream):
 
     async def _keep_writing(self, call: Stream, heartbeat: Alarm) -> None:
         while True:
-            said = self._said if self._stream is call else self._loop.time()
-            heartbeat.ring_by(said + self._heartbeat_s / 2 + _TIMER_SECONDS)
+            due = self._last_heartbeat + min(self._heartbeat_s / 2, MAX_TRUST_SECONDS / 3)
+            if self._stream is call:
+                heartbeat.ring_by(due + _TIMER_SECONDS)
             await self._flush_now.wait()
             self._flush_now.clear()
             self._flush_planned = False
@@ -218,8 +223,16 @@ class MemberStream(GroupStream):
                 await self._send(call, bus_pb2.SubscribeRequest(leave=bus_pb2.Leave()))
                 await call.done_writing()
                 await asyncio.Event().wait()  # the reader ends the call
-            if self._loop.time() - self._said >= self._heartbeat_s / 2:
-                await self._send(call, bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat()))
+            if self._loop.time() >= due or not (self._lease_clock.is_asking or self.may_begin()):
+                await self._send(call, self._heartbeat())
+
+    def _heartbeat(self) -> bus_pb2.SubscribeRequest:
+        """Build a heartbeat, which is a probe unless the last probe is still unanswered."""
+        self._last_heartbeat = self._loop.time()
+        if self._lease_clock.is_asking or not self._lease_clock.timeout:
+            return bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat())
+        self._lease_clock.ask()
+        return bus_pb2.SubscribeRequest(settle=bus_pb2.Settle(number=PROBE, may_wait=True))
 
     async def _check_cluster(self, timeout: float) -> None:
         if self.definition is None:
@@ -244,6 +257,8 @@ class MemberStream(GroupStream):
         self._granted = 0
         hello.credits = self._grant()
         self._paused_there = False
+        self._is_joining, self._last_heartbeat = True, self._loop.time()
+        self._lease_clock.ask()
         return bus_pb2.SubscribeRequest(start=hello)
 
     def _messages(self) -> Iterator[bus_pb2.SubscribeRequest]:
@@ -401,6 +416,10 @@ class MemberStream(GroupStream):
         self.compacted_topics = frozenset(assignment.compacted_topics)
         self._handed.assign(assignment.partitions)
         self._tell_lost()
+        self._lease_clock.set_timeout(self._lease_timeout())
+        if self._is_joining:
+            self._is_joining = False
+            self._renew_leases()
         missing = frozenset(assignment.missing_topics)
         for topic in sorted(missing - self._missing):
             logger.warning("group %s: topic %r does not exist; waiting for it", self._hello.group, topic)
@@ -412,6 +431,19 @@ class MemberStream(GroupStream):
         self._soon()
         fences = {(part.topic, part.partition): part.fence for part in assignment.partitions}
         self._tell(Assigned(assignment.generation, starts, fences))
+
+    def _lease_timeout(self) -> float:
+        # A broker of release 0.1 names no timeout, and answers no probe.
+        answers = self.definition is not None and self.definition.ack_timeout_ms
+        if self._handed.settled_before or not (answers and self._connection.effects.checks_leases):
+            return 0.0
+        # A change of the ack timeout reaches a member only as a new heartbeat interval.
+        return math.inf if self._hello.plain else 3 * self._heartbeat_s
+
+    def _renew_leases(self) -> None:
+        if not self.may_begin():
+            self._wake()
+        self._lease_clock.confirm()
 
     def _revoke(self, revoking: bus_pb2.Revoking) -> None:
         self._set_ack_interval(0.0)
@@ -481,15 +513,16 @@ class MemberStream(GroupStream):
                 continue  # more time for what has been taken away: Lost has said so
             topic, partition = places[refusal.slot]
             error = from_result(refusal.error)
-            logger.debug(
-                "%s[%d] %d..%d refused: %s",
-                topic,
-                partition,
-                refusal.first_offset,
-                refusal.last_offset,
-                error,
-            )
-            self._tell(AckRefused(topic, partition, refusal.first_offset, refusal.last_offset, error))
+            refused = AckRefused(topic, partition, refusal.first_offset, refusal.last_offset, error)
+            logger.debug("group %s: %s", self._hello.group, refused)
+            self._tell(refused)
+        if PROBE in numbers:
+            if self._handed.open and self._lease_clock.may_have_expired():
+                # Only the claims of a new stream show which records are still this member's.
+                text = "this member's leases may have run out during a pause or an outage; it joins again"
+                logger.warning("group %s: %s", self._hello.group, text)
+                raise UnavailableError(text)
+            self._renew_leases()
 
     def _commit(self, committed: bus_pb2.Committed) -> None:
         offsets = {(part.topic, part.partition): part.offset for part in committed.offsets}

@@ -172,11 +172,11 @@ class Membership(MemberStream):
         await self.close()
 
     async def _next_records(self) -> Iterator[Record] | None:
-        return self._buffered_records() if self._queue or await self._more() else None
+        return self._buffered_records() if (self._queue and self.may_begin()) or await self._more() else None
 
     def _buffered_records(self) -> Iterator[Record]:
-        queue = self._queue
-        while queue:
+        queue, may_begin = self._queue, self.may_begin
+        while queue and may_begin():
             if self._limit is None and not self._handed.settled_before:
                 # As ``take_one``, without two calls for each record.
                 slot, lease, delivered = front = queue[0]
@@ -191,8 +191,8 @@ class Membership(MemberStream):
                     yield record
                     if self.auto_ack:
                         self.ack(record)
-                    if self._at != at or queue[0] is not front or self._limit is not None:
-                        break  # meanwhile others took records, or the connection broke
+                    if self._at != at or queue[0] is not front or self._limit is not None or not may_begin():
+                        break  # meanwhile others took records, the connection broke, or the process paused
                 else:
                     queue.popleft()
                     self._at = 0
@@ -223,7 +223,7 @@ class Membership(MemberStream):
 
     def _take_some(self, most: int) -> list[Record]:
         """Take up to ``most`` buffered records, all from one delivery."""
-        if self._queue and self._limit is None:
+        if self._queue and self._limit is None and self.may_begin():
             slot, lease, delivered = self._queue[0]
             end = min(self._at + most, len(delivered.offsets))
             if self._at < end and self._handed.begin_all(slot, delivered.offsets[self._at : end], lease):
@@ -239,7 +239,7 @@ class Membership(MemberStream):
     def take_one(self) -> Record | None:
         """Take the next buffered record without waiting; return None if there is none."""
         queue, begin = self._queue, self._handed.begin
-        while queue:
+        while queue and self.may_begin():
             slot, lease, delivered = queue[0]
             at = self._at
             if at == len(delivered.offsets):
@@ -256,6 +256,13 @@ class Membership(MemberStream):
                 return record
         return None
 
+    async def wait_for_leases(self) -> bool:
+        """Wait until ``may_begin`` is true; return False if the member is closed first."""
+        while not self.may_begin():
+            if not await self._more():
+                return False
+        return True
+
     async def _more(self) -> bool:
         """Wait until records may have arrived; return False if the member is closed."""
         if self._closing or self._failure is not None:
@@ -265,7 +272,8 @@ class Membership(MemberStream):
             raise self._failure
         if self._closing:
             return False
-        if self._ahead.waits() or (self._flush_planned and not (self._handed.open or self._collects_acks())):
+        is_due = self._flush_planned and not (self._handed.open or self._collects_acks())
+        if self._ahead.waits() or is_due or not self.may_begin():
             self._flush_now.set()
         self._arrived.clear()
         await self._arrived.wait()

@@ -45,6 +45,9 @@ class GroupConnection(Protocol):
     def take_one(self) -> Record | None:
         """Return the next record if one is here."""
 
+    def may_begin(self) -> bool:
+        """Tell whether the member can rely on its leases. Safe to call from any thread."""
+
     def ack(self, record: Record) -> Awaitable[None]:
         """Acknowledge a handled record."""
 

@@ -42,8 +42,9 @@ from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timer, Timers
 from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.model.events import ReplayOffered
-from holdfast.client.model.handler_errors import PayloadError
+from holdfast.client.model.handler_errors import LeaseUnconfirmed, PayloadError
 from holdfast.client.model.types import Record
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import (
     HoldfastError,
     InternalError,
@@ -130,6 +131,7 @@ class Runner:
         }
         self._timers: Timers = timers or self._loop
         self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy, unknown)
+        self._lease_warnings = LogLimit(1)
         self._calls = Calls(handler.name, self._timers)
         self._hooks = Hooks(
             handler.options.on_assigned,
@@ -435,6 +437,10 @@ class Runner:
         if late:
             if not self._core.left:
                 self._failure_log.ended_late(job)
+        elif isinstance(error, LeaseUnconfirmed):
+            if self._lease_warnings.allows(self._timers.time()):
+                text = "%s: gives back the records from %s on, because their leases may have run out"
+                logger.warning(text, self.handler.name, job.place)
         elif error is not None and halved:
             self._failure_log.halved(job, error)
         else:
@@ -452,10 +458,16 @@ class Runner:
 
     # -- calls --------------------------------------------------------------------------
 
+    def _check_lease(self) -> None:
+        """Cancel a call before it begins if its lease may have run out, which gives its records back."""
+        if not self._connection.may_begin():
+            raise LeaseUnconfirmed
+
     def _call_in_thread(self, job: Job) -> None:
         error: BaseException | None = None
         apart: Apart = {}
         try:
+            self._check_lease()
             with self._spans.around(job):
                 job.within = copy_context()
                 self._invoking[job.handler or self.handler].call_plain(job, apart)
@@ -488,6 +500,7 @@ class Runner:
         apart: Apart = {}
         self._at[job] = me
         try:
+            self._check_lease()
             if job.given_up:
                 raise asyncio.CancelledError
             with self._spans.around(job):

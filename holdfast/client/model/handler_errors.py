@@ -64,6 +64,10 @@ class CommitFailed(GivenBack):
     """Reports that brokers did not answer a transaction in time; it may have been committed."""
 
 
+class LeaseUnconfirmed(GivenBack):
+    """Says that a call was not begun, because its record's lease may have run out."""
+
+
 class RecordTaken(GivenBack):
     """Reports a transaction that was refused because its record is settled or another member's."""
 

@@ -62,6 +62,8 @@ class Effects:
     process_name: Callable[[], str] = lambda: f"{socket.gethostname()}:{os.getpid()}"
     observer: Observer | None = None
     look_seconds: float = 10.0
+    #: False where a test moves the clock, which would look like a pause of the process.
+    checks_leases: bool = True
 
 
 REAL = Effects()

@@ -905,3 +905,14 @@ def test_a_leader_that_would_settle_too_far_ahead_begins_anew() -> None:
     a.ack(("t", 0, 1))
     world.settle_down()
     assert world.settled() == {1}
+
+
+def test_a_static_member_that_returns_in_the_same_process_is_not_charged() -> None:
+    world = World({"t": 1})
+    world.publish("t", 0, b"k")
+    a = Client(world, "a", definition=definition(), static_grace_ms=60_000)
+    world.run()
+    a.start["welcomed"] = True
+    a.connect()
+    world.settle_down()
+    assert (len(a.seen), world.retries()) == (2, {})

@@ -89,6 +89,9 @@ class FakeConnection:
         assert len({offset for offset, _, _ in self.told}) == len(self.told), self.told
         return {offset: what for offset, what, _ in self.told}
 
+    def may_begin(self) -> bool:
+        return True
+
     def take_one(self) -> Record | None:
         return self.coming.popleft() if self.coming else None
 

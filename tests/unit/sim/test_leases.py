@@ -1,0 +1,169 @@
+"""Leases through pauses of a member and changes of leader, on three brokers in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from holdfast import GroupDefinition
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import InternalError, UnavailableError
+from holdfast.v1 import bus_pb2
+
+from .test_callers import OPTIONS
+from .test_services import Stage
+
+
+class Scene(Stage):
+    """Has ten records of one key in the topic ``t``."""
+
+    def __init__(self):
+        super().__init__(level=LATEST)
+        self.admin = self.program("admin")
+        self.do(lambda bus: bus.create_topic("t", partitions=1))
+        self.do(lambda bus: bus.publish_many("t", range(10), ["k"] * 10))
+
+    def spawn(self, story, process):
+        async def main():
+            async with process.client(OPTIONS) as bus:
+                return await story(bus)
+
+        return process.loop.create_task(main())
+
+    def do(self, story):
+        return self.until(self.spawn(story, self.admin))
+
+    def member(self, style, name, ack_timeout=5):
+        """Start a member that needs a second for a record; return its loop and the records that it begins."""
+        begun = []
+
+        async def handle(number: int) -> None:
+            begun.append(number)
+            await asyncio.sleep(1)
+
+        async def story(bus):
+            if style == "handler":
+                bus.subscriber("t", group="g", ack_timeout=ack_timeout)(handle)
+                await bus.run(signals=False)
+            member = bus.join("g", GroupDefinition(topics="t", ack_timeout=ack_timeout))
+            records = aiter(member)
+            while True:
+                record = (await member.take(1))[0] if style == "take" else await anext(records)
+                await handle(record.offset)
+                record.ack()
+
+        process = self.program(name)
+        self.spawn(story, process)
+        return process.loop, begun
+
+    def end_streams(self, error):
+        broker = self.front.processes[self.sim.leader().node_id]
+        broker.loop.call_soon(broker.services.node.groups.current.live.groups["g"].admission.close, error)
+
+    def freeze(self, node_id):
+        self.sim.pause(node_id)
+        self.front.pause(node_id)
+
+    def call(self, name, request, kind):
+        async def work():
+            channel = self.admin.channel(self.front.processes[self.sim.leader().node_id].address)
+            path = f"/holdfast.v1.EventBus/{name}"
+            return await channel.unary_unary(path, type(request).SerializeToString, kind.FromString)(request)
+
+        return self.run(work(), self.admin, 90)
+
+    def receive(self, seconds, **fields):
+        request = bus_pb2.ReceiveRequest(group="g", max_records=2, wait_ms=seconds * 1000, **fields)
+        return self.call("Receive", request, bus_pb2.ReceiveResponse).records
+
+    def settle(self, **fields):
+        response = self.call("Settle", bus_pb2.SettleRequest(**fields), bus_pb2.SettleResponse)
+        return [each.error.reason for each in response.refused]
+
+
+@pytest.fixture
+def scene():
+    made = Scene()
+    yield made
+    made.front.close()
+    assert made.front.loops.errors == []
+
+
+@pytest.mark.parametrize("style", ["handler", "iterate", "take"])
+def test_a_thawed_member_begins_nothing_that_another_has_handled(scene, style):
+    loop, begun = scene.member(style, "a")
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    loop.stop_running()
+    # The simulated network has no keepalive, which would end the frozen member's stream.
+    scene.end_streams(UnavailableError("keepalive"))
+    _, others = scene.member(style, "b")
+    assert scene.sim.run_until(lambda: 9 in others, 60)
+    scene.sim.run_for(2)
+    loop.resume()
+    scene.sim.run_for(5)
+    assert begun == [0, 1]
+
+
+@pytest.mark.parametrize("style", ["handler", "iterate", "take"])
+@pytest.mark.parametrize(("ack_timeout", "pause"), [(5, 7), (60, 16)])
+def test_a_thawed_member_that_is_alone_goes_on_in_order(scene, style, ack_timeout, pause):
+    loop, begun = scene.member(style, "a", ack_timeout)
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    loop.stop_running()
+    scene.sim.run_for(pause)
+    loop.resume()
+    scene.sim.run_for(12)
+    assert begun == list(range(10))
+
+
+def test_an_election_does_not_pause_a_worker(scene):
+    _, begun = scene.member("handler", "a")
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    scene.freeze(scene.sim.leader().node_id)
+    scene.sim.run_for(8.05)
+    assert begun == list(range(10))
+
+
+def test_a_worker_joins_again_after_an_internal_error(scene, caplog):
+    _, begun = scene.member("handler", "a")
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    scene.end_streams(InternalError("a bug"))
+    scene.sim.run_for(10)
+    assert begun == list(range(10))
+    assert "it joins again: a bug" in caplog.text
+
+
+def test_a_following_replay_leaves_a_frozen_leader_soon_after_the_election(scene):
+    leader, process, seen = scene.sim.leader().node_id, scene.program(), []
+
+    async def follow():
+        async with process.client(OPTIONS, endpoints=[scene.front.processes[leader].address]) as bus:
+            async for record in bus.replay("t", follow=True):
+                seen.append(record.offset)
+
+    process.loop.create_task(follow())
+    assert scene.sim.run_until(lambda: len(seen) == 10, 5)
+    scene.freeze(leader)
+    scene.spawn(lambda bus: bus.publish("t", 10), scene.admin)
+    scene.sim.run_for(6)
+    assert seen == list(range(11))
+
+
+@pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_PARTITION])
+@pytest.mark.parametrize("then", ["ack", "extend", "silence"])
+def test_a_lease_of_receive_outlasts_a_planned_change_of_leader(scene, ordering, then):
+    held = scene.receive(1, definition={"topics": ["t"], "ordering": ordering, "ack_timeout_ms": 20_000})
+    token, attempt = held[0].token, held[0].record.attempts
+    if then == "extend":
+        assert scene.settle(extensions=[{"token": token, "by_ms": 30_000}]) == []
+    scene.do(lambda bus: bus.transfer_leadership())
+    assert not scene.receive(3)
+    if then == "ack":
+        assert scene.settle(acks=[each.token for each in held]) == []
+        assert scene.receive(1)[0].record.offset == len(held)
+        return
+    assert not scene.receive(25 if then == "extend" else 15)
+    again = scene.receive(3)[0].record
+    assert (again.offset, again.attempts) == (0, attempt)
+    assert scene.settle(nacks=[{"token": token}]) == ["LEASE_EXPIRED"]
