@@ -269,6 +269,7 @@ class _LocalHost:
         self.term = broker.live.term
         self.history = b""
         self.ended: HoldfastError | None = None
+        self.transfers, self.store_leases = 0, None
 
     def look(self, *_: object) -> None:
         pass
