@@ -27,7 +27,7 @@ class BadDay(Drill):
     name = "bad-day"
     summary = "workers meet bad records, an outage of their database, a full quota and a killed leader"
     needs = frozenset({"kill"})
-    settings: ClassVar[Mapping[str, str]] = {"HOLDFAST_QUOTA_BYTES": str(96 << 20)}
+    settings: ClassVar[Mapping[str, str]] = {"HOLDFAST_QUOTA_BYTES": str(64 << 20)}
     limit_seconds = 240.0
 
     def __init__(self) -> None:
@@ -94,7 +94,7 @@ async def _break_things(scene: Scene, bus: Client, database: sqlite3.Connection)
         filler = await scene.load.connect()
         while (await bus.status()).accepting_writes:
             with suppress(DeadlineExceededError):  # The brokers refuse the record that no longer fits.
-                await filler.publish("ballast", os.urandom(500_000), timeout=2)
+                await filler.publish("ballast", os.urandom(1_000_000), timeout=2)
         await scene.settle(5.0)
         await _require_finding(scene, bus, "it is full")
         await bus.delete_topic("ballast")
