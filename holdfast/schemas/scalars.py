@@ -90,8 +90,8 @@ def decimal_schema(limits: dict[str, Any]) -> dict[str, Any]:
         rf"-?\d{{0,12}}\.\d{{{places}}}\d{{0,15}}[1-9]0?$": places is not None,
         rf"-?[1-9]\d{{{whole}}}[\d.]{{0,12}}$": whole is not None,
     }
-    if patterns := [{"pattern": f"^{pattern}"} for pattern, applies in wrong.items() if applies]:
-        schema["not"] = {"type": "string", "anyOf": patterns}
+    if patterns := "|".join(pattern for pattern, applies in wrong.items() if applies):
+        schema["not"] = {"type": "string", "pattern": f"^({patterns})"}
     return schema
 
 
