@@ -1,7 +1,9 @@
 """Synchronous programs: a lazy client, a lifespan, and the broker for their tests."""
 
+import asyncio
 import inspect
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -13,7 +15,7 @@ import pytest
 from holdfast import Context, SyncClient, connect, connect_sync
 from holdfast.chaos.ports import free_ports
 from holdfast.errors import ClosedError, FailedPreconditionError, UnavailableError
-from holdfast.testing import embedded_broker_sync, embedded_sync
+from holdfast.testing import embedded, embedded_broker_sync, embedded_sync
 
 pytestmark = pytest.mark.not_with_secure("the test broker has no certificates")
 
@@ -57,7 +59,7 @@ def test_threads_share_a_failed_attempt_to_connect():
         attempts.append(1)
         raise UnavailableError("no broker")
 
-    bus._inner._opening, bus._client.start = Gate(), start
+    bus._inner._opening_locks[False], bus._client.start = Gate(), start
     with ThreadPoolExecutor(4) as threads:
         calls = [threads.submit(bus.topics) for _ in range(4)]
     assert [type(call.exception()) for call in calls] == [UnavailableError] * 4
@@ -102,6 +104,42 @@ def test_a_stop_during_the_lifespan_counts():
         assert bus.groups() == []
         with pytest.raises(FailedPreconditionError, match="lazy=True"), embedded_sync(client=bus):
             pass
+
+
+@pytest.mark.parametrize("blocking", [True, False])
+@pytest.mark.parametrize("phase", ["opening", "closing"])
+def test_a_lifespan_outlasts_one_signal_but_not_two(request, blocking, phase):
+    steps = []
+    before = signal.signal(signal.SIGTERM, lambda *_: steps.append("killed"))
+    request.addfinalizer(lambda: signal.signal(signal.SIGTERM, before))
+
+    @contextmanager
+    def lifespan(bus):
+        if phase == "opening":
+            signal.raise_signal(signal.SIGTERM)
+            assert not steps
+        else:
+            bus.stop()
+        yield
+        if phase == "closing":
+            signal.raise_signal(signal.SIGTERM)
+        steps.append("cleaned")
+        signal.raise_signal(signal.SIGTERM)
+
+    def run(bus):
+        bus.subscriber("orders", group="billing")(lambda order: None)
+        return bus.run()
+
+    async def main():
+        async with embedded(lifespan=lifespan) as bus:
+            await run(bus)
+
+    if blocking:
+        with embedded_sync(lifespan=lifespan) as bus:
+            run(bus)
+    else:
+        asyncio.run(main())
+    assert steps == ["cleaned", "killed"]
 
 
 USERS_TEST = """

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import signal
-import threading
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from types import ModuleType, TracebackType, UnionType
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
@@ -22,8 +20,7 @@ from holdfast.client.blocking.transaction import SyncTransaction
 from holdfast.client.client import Client, connect
 from holdfast.client.consuming.bundles import Bundler
 from holdfast.client.consuming.consumer import NOTHING, Subscription
-from holdfast.client.handlers.context import NO_STATE
-from holdfast.client.handlers.host import SIGNALS
+from holdfast.client.handlers.signals import catching, sparing_lifespan
 from holdfast.client.handlers.subscriber import Around, Handler, Subscribe, check_manager
 from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.encoding import Value, to_value, to_values
@@ -295,27 +292,23 @@ class SyncClient(BlockingCalls):
         """Run the handlers until a signal, or ``stop`` from any thread. See ``Client.run``."""
         check_threads()
         grace = to_wait(grace, "grace")
-        host, self._stopped = self._client._host, False
+        host = self._client._host
         host.check()
+        self._stopped = False
         check_manager("lifespan", self.lifespan, plain="the client")
         self._inner.check_open()
         self._inner.open()
-        # The lifespan runs in the caller's thread, where it can make blocking calls of this client.
-        lifespan = nullcontext(NO_STATE) if self.lifespan is None else self.lifespan(self)
-        with lifespan as state, host.starter.scope.holding(state):
+        with ExitStack() as stack:
+            if self.lifespan is not None:
+                if signals:
+                    stack.enter_context(sparing_lifespan(self.stop))
+                # The lifespan runs in the caller's thread, where it can make blocking calls of this client.
+                state = stack.enter_context(self.lifespan(self))
+                stack.enter_context(host.starter.scope.holding(state))
+            if signals:
+                stack.enter_context(catching(lambda: self._loop.call(host.interrupt, grace)))
             if not self._stopped:
-                self._run_handlers(grace, signals, options)
-
-    def _run_handlers(self, grace: float, signals: bool, options: dict[str, Any]) -> None:
-        caught = signals and threading.current_thread() is threading.main_thread()
-        before = {number: signal.getsignal(number) for number in SIGNALS} if caught else {}
-        for number in before:
-            signal.signal(number, lambda *_: self._loop.call(self._client._host.interrupt, grace))
-        try:
-            self._run(self._client.run(grace=grace, signals=False, **options))
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, handler)
+                self._run(self._client.run(grace=grace, signals=False, **options))
 
     def stop(self, grace: Duration = 30.0) -> None:
         """Stop the handlers. See ``Client.stop``."""

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import signal
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
 from holdfast.client.handlers.combining import combine, replaces
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.signals import catching, sparing_lifespan
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.errors import (
@@ -24,9 +24,6 @@ from holdfast.errors import (
 from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
-
-#: They end a program in order.
-SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 async def failure_of(runner: Runner) -> BaseException | None:
@@ -103,8 +100,9 @@ class HandlerHost:
             HoldfastError: a group could not be joined, or was lost for good; the others were stopped.
             SystemExit, KeyboardInterrupt: a handler did; the others were stopped.
         """
+        stop = partial(self.stop, grace)
         try:
-            with self._claim(grace):
+            with self._claim(grace), sparing_lifespan(stop) if signals and lifespan else nullcontext():
                 async with self.starter.scope.open(lifespan):
                     await self._run(grace, signals, member_id, static_grace)
         except Exception as error:
@@ -129,11 +127,12 @@ class HandlerHost:
     async def _run(
         self, grace: float, signals: bool, member_id: str | None, static_grace: float | None
     ) -> None:
-        undo: list[Callable[[], object]] = []
+        undo = ExitStack()
         try:
             for handler in self.handlers:
                 await self.starter.make_dead_letter_topic(handler.options)
-            undo = self._catch_signals(grace) if signals else []
+            if signals:
+                undo = catching(partial(self.interrupt, grace), self._loop)
             while not self._stopped:
                 self._restarts = False
                 members = combine(self.handlers)
@@ -145,8 +144,7 @@ class HandlerHost:
                 await self._all(grace)
         finally:
             self._runners = []
-            for each in undo:
-                each()
+            undo.close()
 
     def check(self) -> None:
         """Check that the handlers can be run.
@@ -222,24 +220,3 @@ class HandlerHost:
         for task in tasks:
             if not task.cancelled() and (error := task.result()) is not None:
                 raise error
-
-    def _catch_signals(self, grace: float) -> list[Callable[[], object]]:
-        if threading.current_thread() is not threading.main_thread():
-            return []
-        loop = asyncio.get_running_loop()
-        undo: list[Callable[[], object]] = []
-
-        def ask(number: int) -> None:
-            logger.info("received %s", signal.Signals(number).name)
-            self.interrupt(grace)
-
-        for number in SIGNALS:
-            before = signal.getsignal(number)
-            try:
-                loop.add_signal_handler(number, ask, number)
-            except NotImplementedError:  # The event loops of Windows have no signal handlers.
-                signal.signal(number, lambda caught, _: loop.call_soon_threadsafe(ask, caught))
-            else:
-                undo.append(partial(loop.remove_signal_handler, number))
-            undo.append(partial(signal.signal, number, before))
-        return undo
