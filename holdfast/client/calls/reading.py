@@ -12,7 +12,7 @@ from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.bundles import Bundler
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
-from holdfast.client.consuming.iterators import Chained, Shielded, fails_after_cancellation
+from holdfast.client.consuming.iterators import Chained, fails_after_cancellation
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.merged_replay import MergedReplay
 from holdfast.client.consuming.replay import Replay
@@ -143,15 +143,10 @@ class ReadingCalls(Calls):
             batch = await anext(batches, None)
             return None if batch is None else records_of(batch, decode)
 
-        async def bundled() -> AsyncGenerator[Iterator[Record], None]:
-            async with aclosing(bundler.bundles(batches)) as bundles:
-                async for bundle in bundles:
-                    yield chain.from_iterable(records_of(batch, decode) for batch in bundle)
+        def unpack(bundle: list[Batch]) -> Iterator[Record]:
+            return chain.from_iterable(records_of(batch, decode) for batch in bundle)
 
-        if not follow:
-            return Chained(next_batch, batches.aclose)
-        shielded = Shielded(bundled())
-        return Chained(shielded.fetch, shielded.close)
+        return bundler.bundles(batches, unpack) if follow else Chained(next_batch, batches.aclose)
 
     @fails_after_cancellation
     async def replay_batches(

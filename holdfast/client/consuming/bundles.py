@@ -6,12 +6,13 @@ Batches stay small where the partitions of a merged replay interleave, and with 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing
 from functools import partial
 from itertools import groupby
-from typing import cast
+from typing import Any, cast
 
+from holdfast.client.consuming.iterators import Chained
 from holdfast.client.consuming.resuming import caller_waits
 from holdfast.client.model.types import Batch, decoded_extent
 
@@ -47,15 +48,36 @@ class Bundler:
 
         return defer
 
-    async def bundles(self, batches: AsyncGenerator[Batch, None]) -> AsyncGenerator[list[Batch], None]:
-        """Yield the batches in lists. An error of the replay comes after the batches before it."""
+    def bundles(
+        self,
+        batches: AsyncGenerator[Batch, None],
+        unpack: Callable[[list[Batch]], Iterable[Any]] = lambda bundle: [bundle],
+    ) -> AsyncGenerator[Any, None]:
+        """Yield the batches in lists, or the items that ``unpack`` makes of each list.
+
+        An error of the replay comes after the batches before it. A cancelled wait loses nothing.
+        """
+
+        async def fetch(polls: AsyncGenerator[list[Batch], None]) -> Iterable[Any] | None:
+            if bundle := await anext(polls, None):
+                return unpack(bundle)
+            del polls  # A kept traceback of a cancelled wait must not keep the replay running.
+            if bundle is not None:
+                await self._arrived.wait()
+            return bundle
+
+        source = self._poll(batches)
+        return Chained(partial(fetch, source), source.aclose)
+
+    async def _poll(self, batches: AsyncGenerator[Batch, None]) -> AsyncGenerator[list[Batch], None]:
+        """Yield each bundle, or an empty list instead of waiting, because a cancellation ends a generator."""
         reading = asyncio.create_task(self._read(batches))
         reading.add_done_callback(lambda _: self._arrived.set())
         try:
             while self._ready or not reading.done():
                 if not self._ready:
                     self._wanted.set()
-                    await self._arrived.wait()
+                    yield []
                     self._wanted.clear()
                 self._arrived.clear()
                 ready, self._ready, self._records, self._bytes = self._ready, [], 0, 0

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
-from contextlib import suppress
 from functools import wraps
 from typing import Any, ParamSpec, TypeVar
 
-from holdfast.client.transport.tasks import cancel
 from holdfast.errors import FailedPreconditionError
 
 _P = ParamSpec("_P")
@@ -63,43 +61,6 @@ class Chained(AsyncGenerator[_T, None]):
         if self._close is not None:
             await self._close()
         raise error
-
-
-class Shielded:
-    """Waits for a generator's next item in a task, which goes on if the caller's wait is cancelled."""
-
-    def __init__(self, source: AsyncGenerator[Any, None]) -> None:
-        self._source = source
-        self._step: asyncio.Task[Any] | None = None
-
-    async def fetch(self) -> Any:
-        """Return the next item, or None at the end."""
-        if self._step is None:
-            self._step = asyncio.create_task(_next(self._source))
-            # If the caller never comes back, asyncio must not log the error as unseen.
-            self._step.add_done_callback(lambda step: step.cancelled() or step.exception())
-        step = self._step
-        try:
-            await asyncio.wait([step])
-            self._step = None
-            return step.result()
-        finally:
-            del self, step  # A kept traceback must not keep the generator running.
-
-    async def close(self) -> None:
-        """End the generator."""
-        if self._step is not None:
-            await cancel([self._step])
-        await self._source.aclose()
-
-    def __del__(self) -> None:
-        if self._step is not None:
-            with suppress(RuntimeError):  # The event loop has ended, and the task with it.
-                self._step.get_loop().call_soon_threadsafe(self._step.cancel)
-
-
-async def _next(source: AsyncGenerator[_T, None]) -> _T | None:
-    return await anext(source, None)
 
 
 def fails_after_cancellation(

@@ -54,9 +54,8 @@ def changed_fields(sent: Any, read: Any, path: str) -> Iterator[str]:
     elif isinstance(sent, list | tuple) and isinstance(read, list | tuple) and len(sent) == len(read):
         for pair in zip(sent, read, strict=True):
             yield from changed_fields(*pair, f"{path}[]")
-    elif sent != read and repr(sent) != repr(
-        read
-    ):  # NaN is unequal to itself, and secrets have their warning.
+    # The texts are compared because NaN is unequal to itself, and secrets have their own warning.
+    elif sent != read and repr(sent) != repr(read):
         yield path
 
 
