@@ -72,7 +72,9 @@ class LocalEngine:
         self.read_barrier(token, deadline)
 
     def reconfigure(self, change: Change, token: object, deadline: float) -> None:
-        _no_other_broker()
+        if change(self._broker.configuration) != self._broker.configuration:
+            _no_other_broker()
+        self.read_barrier(token, deadline)
 
     def hand_over(self, node_id: str, timeout: float) -> None:
         _no_other_broker()
