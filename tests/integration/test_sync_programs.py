@@ -1,7 +1,6 @@
 """Synchronous programs: a lazy client, a lifespan, and the broker for their tests."""
 
 import asyncio
-import inspect
 import os
 import signal
 import subprocess
@@ -12,18 +11,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from holdfast import Context, SyncClient, connect, connect_sync
+from holdfast import Context, SyncClient, connect_sync
 from holdfast.chaos.ports import free_ports
 from holdfast.errors import ClosedError, FailedPreconditionError, UnavailableError
 from holdfast.testing import embedded, embedded_broker_sync, embedded_sync
 
 pytestmark = pytest.mark.not_with_secure("the test broker has no certificates")
-
-
-def test_connect_sync_has_the_parameters_of_connect():
-    ours, theirs = (dict(inspect.signature(each).parameters) for each in (connect_sync, connect))
-    del ours["lazy"], ours["lifespan"], theirs["lifespan"]
-    assert ours == theirs
 
 
 @pytest.mark.slow

@@ -118,7 +118,9 @@ def test_the_sync_client_lacks_no_call() -> None:
 
 
 def test_there_is_one_list_of_parameters() -> None:
-    assert _parameters(holdfast.connect_sync) == _parameters(holdfast.connect)
+    ours, theirs = (dict(inspect.signature(f).parameters) for f in (holdfast.connect_sync, holdfast.connect))
+    del ours["lazy"], ours["lifespan"], theirs["lifespan"]  # Only one of the lifespans is asynchronous.
+    assert list(ours.values()) == list(theirs.values())
     own = _parameters(holdfast.subscriber)
     for owner in (holdfast.Client, holdfast.SyncClient, TestBus):
         assert _parameters(owner.subscriber)[1:] == own
