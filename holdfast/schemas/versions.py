@@ -26,11 +26,13 @@ class Plan(NamedTuple):
     Attributes:
         document: the text to store with the caller's mode, or None to change nothing.
         conflict: why the change needs ``force``, if it does.
+        is_cosmetic: the document has the rules of the latest version, and differs only in its text.
     """
 
     document: str | None
     warnings: Sequence[str] = ()
     conflict: str = ""
+    is_cosmetic: bool = False
 
 
 class Proposal:
@@ -82,7 +84,8 @@ class Proposal:
             )
             return Plan(latest.document, [hint] if normal_form(parse(latest.document)) != self._rules else [])
         # A new description makes a version, but two releases that start in turn must not use up all versions.
-        return Plan(latest.document if any(each.document == self.text for each in versions) else self.text)
+        is_known = any(each.document == self.text for each in versions)
+        return Plan(latest.document) if is_known else Plan(self.text, is_cosmetic=True)
 
     def _verdict(self, versions: Sequence[SchemaVersion]) -> tuple[str, list[str]]:
         """Return the first conflict with the versions back to the last forced one, and the warnings."""

@@ -6,7 +6,6 @@ import asyncio
 import shlex
 from collections.abc import Callable, Collection, Iterable
 from contextvars import ContextVar
-from functools import partial
 from typing import Literal, NamedTuple
 
 from holdfast.cluster.state.access_view import Grant, Kind, Rules, read_grants
@@ -185,14 +184,20 @@ class Policy:
 
         After True, the service answers a call that changes nothing, and must ``demand`` for any other.
         """
-        allows = partial(self.allows, CALLER.get().identity)
-        if self.refuses and not all(map(allows, needs)):
-            await self._confirmation.wait()
-            await self.catch_up()
-        if self.required and not all(map(allows, needs)) and allows(to_see):
+        if self.required and await self._missing(needs) and self.allows(CALLER.get().identity, to_see):
             return True
         await self.demand(needs)
         return False
+
+    async def _missing(self, needs: Collection[Need]) -> list[Need]:
+        """Return what the caller lacks. A grant that was given through another broker counts at once."""
+        identity = CALLER.get().identity
+        if all(self.allows(identity, need) for need in needs):
+            return []
+        if self.refuses:  # A trial must not slow down the calls that it serves.
+            await self._confirmation.wait()
+            await self.catch_up()
+        return [need for need in needs if not self.allows(identity, need)]
 
     async def demand(self, needs: Iterable[Need]) -> None:
         """Return when the caller may do all of this, and remember for an open call that it has to.
@@ -206,16 +211,9 @@ class Policy:
             raise error
         if not self.required:
             return
-        identity = CALLER.get().identity
-        if not all(self.allows(identity, need) for need in needs):
-            # A grant that was given through another broker counts here at once. A trial must not slow down
-            # the calls that it serves.
-            if self.refuses:
-                await self._confirmation.wait()
-                await self.catch_up()
-            for need in needs:
-                if not self.allows(identity, need) and (error := self.refuse(need)):
-                    raise error
+        for need in await self._missing(needs):
+            if error := self.refuse(need):
+                raise error
         held = HELD.get()
         if held is not None:
             held.needs.update(needs)

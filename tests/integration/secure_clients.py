@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import holdfast
 from holdfast.rpc.node.caller import Port
 
-from .secure import AUTHORITY, single, tls
+from .secure import AUTHORITY, single, three, tls
 
 REQUIRED = {"required": True, "admins": "admin"}
 
@@ -16,14 +16,14 @@ REQUIRED = {"required": True, "admins": "admin"}
 class Secured:
     """Holds a broker and its administrator's client."""
 
-    def __init__(self, broker, folder, closing):
-        self.broker, self.folder, self._closing = broker, folder, closing
+    def __init__(self, broker, folder, closing, **options):
+        self.broker, self.folder, self._closing, self._options = broker, folder, closing, options
 
     async def as_(self, identity, *grants):
         """Connect as an identity, after giving it grants such as `consume topic:orders`."""
         await self.allow(identity, *grants)
         own = tls(self.folder / "clients" / identity, AUTHORITY.issue_client(identity))
-        bus = holdfast.connect(self.broker.address_of(Port.CERTIFICATE), **own)
+        bus = holdfast.connect(self.broker.address_of(Port.CERTIFICATE), **own, **self._options)
         return await self._closing.enter_async_context(bus)
 
     async def allow(self, identity, *grants):
@@ -43,6 +43,17 @@ async def secured(folder, auth=REQUIRED, **more):
     async with single(folder, auth=auth, **more) as broker, AsyncExitStack() as closing:
         found = Secured(broker, folder, closing)
         found.admin = await found.as_("admin")
+        yield found
+
+
+@asynccontextmanager
+async def secured_follower(folder):
+    """Run three brokers, whose clients all stay at one follower."""
+    async with three(folder, auth=REQUIRED) as brokers, AsyncExitStack() as closing:
+        found = Secured(brokers[0], folder, closing, discover=False)
+        found.admin = await found.as_("admin")
+        if (await found.admin.status()).leader_id == "n1":
+            found.broker = brokers[1]
         yield found
 
 

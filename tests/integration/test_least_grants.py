@@ -11,7 +11,7 @@ from holdfast.cli.actions.worker_grants import plan_grants
 from holdfast.errors import ConfigurationError, PermissionDeniedError
 from holdfast.rpc.settings import make
 
-from .secure_clients import secured
+from .secure_clients import secured, secured_follower
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
@@ -83,8 +83,9 @@ SET_UP = {
 
 
 @pytest.mark.slow
-async def test_only_a_set_up_that_changes_nothing_needs_no_manage(tmp_path):
-    async with secured(tmp_path) as cluster:
+@pytest.mark.parametrize("brokers", [secured, secured_follower])
+async def test_only_a_set_up_that_changes_nothing_needs_no_manage(tmp_path, brokers):
+    async with brokers(tmp_path) as cluster:
         await cluster.topics("orders", "copies")
         worker = await cluster.as_("worker", "consume *")
         stranger = await cluster.as_("stranger", "manage other")
@@ -100,3 +101,16 @@ async def test_only_a_set_up_that_changes_nothing_needs_no_manage(tmp_path):
         # A publisher cannot read the schedule's record, and must not learn it by guessing.
         with pytest.raises(PermissionDeniedError):
             await SET_UP["schedule"](await cluster.as_("publisher", "publish copies"), 1)
+
+
+async def test_a_worker_without_manage_starts_if_only_the_text_of_its_schema_has_changed(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders")
+        await cluster.admin.set_schema("orders", {"const": 1})
+        worker = await cluster.as_("worker", "publish orders")
+        kept = await worker.set_schema("orders", {"enum": [1]})
+        assert kept.document == {"const": 1}
+        assert "needs `manage`" in kept.warnings[0]
+        for values, mode in (([1], "warn"), ([1, 2], "enforce")):
+            with pytest.raises(PermissionDeniedError):
+                await worker.set_schema("orders", {"enum": values}, mode=mode)

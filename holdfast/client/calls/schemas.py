@@ -23,7 +23,12 @@ from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaRepor
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.endpoint import GET_TOPIC, Method
 from holdfast.common.deletions import is_deletion
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError
+from holdfast.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    UnavailableError,
+)
 from holdfast.schemas.documents import to_text
 from holdfast.v1 import schemas_pb2 as pb
 from holdfast.v1 import topics_pb2
@@ -105,6 +110,12 @@ class SchemaCalls(Calls):
                     if dry_run
                     else await self._connected.call(_SET, request, timeout)
                 )
+                break
+            except PermissionDeniedError:
+                # An upgrade of pydantic can change the text, and must not stop a worker without `manage`.
+                if not plan.is_cosmetic or request.warn_only != present.schema.warn_only:
+                    raise
+                info.warnings.append("the rules are unchanged, and storing their new text needs `manage`")
                 break
             except FailedPreconditionError:
                 info = await self._connected.call(_GET, latest, timeout)

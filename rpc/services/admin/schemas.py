@@ -44,10 +44,8 @@ class SchemaService(Service):
         needs = [Need("manage", "topic", request.topic)]
         if await self._policy.may_only_repeat(needs, Need(None, "topic", request.topic)):
             info = self._info(await self._find(request.topic, timeout))
-            if info.revision and (info.schema.document, info.schema.warn_only) == (
-                request.document,
-                request.warn_only,
-            ):
+            has_mode = info.revision and info.schema.warn_only == request.warn_only
+            if has_mode and info.schema.document == request.document:
                 return info
             await self._policy.demand(needs)
         if request.topic == AUDIT_TOPIC:
