@@ -24,6 +24,7 @@ import msgspec
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.consuming.in_flight import InFlightRecords, Slot
+from holdfast.client.consuming.lease_clock import LeaseClock
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers
@@ -218,6 +219,11 @@ def _behind_a_nack() -> AbstractContextManager[None]:
     )
 
 
+def _without_probes() -> AbstractContextManager[None]:
+    """Make members send plain heartbeats and trust their leases, as those of release 0.5 do."""
+    return replaced(LeaseClock, "set_timeout", lambda *_: None)
+
+
 def _behind_a_silence() -> AbstractContextManager[None]:
     """In order, a member that is handed records again keeps what it has from behind them."""
 
@@ -226,7 +232,7 @@ def _behind_a_silence() -> AbstractContextManager[None]:
             if slot.open.pop(offset, 0) & 1:
                 self.lost.append((*slot.place, offset))
 
-    return replaced(InFlightRecords, "take_away", take_away)
+    return together(replaced(InFlightRecords, "take_away", take_away), _without_probes())
 
 
 def _limit_by_worker() -> AbstractContextManager[None]:
@@ -331,7 +337,7 @@ def _pulse_lost() -> AbstractContextManager[None]:
     def hear(self: LiveGroups, session: Session) -> None:
         return
 
-    return replaced(LiveGroups, "hear", hear)
+    return together(replaced(LiveGroups, "hear", hear), _without_probes())
 
 
 def _once_after_delivery() -> AbstractContextManager[None]:
