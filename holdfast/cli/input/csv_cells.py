@@ -13,11 +13,13 @@ import msgspec
 
 from holdfast.cli.output.printing import note
 from holdfast.schemas.documents import subschemas
+from holdfast.schemas.scalars import DECIMAL, DECIMAL_OR_NAN
 from holdfast.schemas.validator import OPTIONS
 
 _NUMBER = re.compile(r"[-+]?(?:\d+|\d*([.,])\d+)(?:[eE][-+]?\d{1,2})?", re.ASCII)
 _MAYBE_THOUSANDS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}")
 _BOOLEANS = dict.fromkeys(("true", "t", "yes", "1"), True) | dict.fromkeys(("false", "f", "no", "0"), False)
+_DECIMALS = (DECIMAL, DECIMAL_OR_NAN)
 _LEFT_OUT = object()
 
 _encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -41,10 +43,16 @@ class CellTypes:
         self._separator = separator
         self._mark = decimal_mark
         self._has_warned = False
+        fields = (field for each in subschemas(schema) for field in each.get("properties", {}).items())
+        self._decimals = {
+            name for name, field in fields for each in subschemas(field) if each.get("pattern") in _DECIMALS
+        }
 
     def encode(self, cells: dict[str, str]) -> bytes:
         """Return a row as a JSON object."""
         row: dict[str, Any] = cells
+        for name in self._decimals & cells.keys():
+            self._as_type(cells[name], "number")  # The schema takes 1.250 as text, but it needs the warning.
         # A typed cell can bring further rules into force. Each round leaves fewer cells of text.
         while changes := self._changes(row, self._validator.iter_errors(row))[1]:
             row = {name: cell for name, cell in (row | changes).items() if cell is not _LEFT_OUT}
@@ -78,6 +86,8 @@ class CellTypes:
         """Return what a text can mean under the rule that has refused it."""
         if kind.name == "type":
             return [value for name in kind.types for value in self._as_type(text, name)]
+        if kind.name == "pattern" and kind.pattern in _DECIMALS:  # As a number, a decimal could lose digits.
+            return [str(number) for number in self._as_type(text, "number")]
         allowed = (
             kind.options if kind.name == "enum" else [kind.expected_value] if kind.name == "const" else []
         )
@@ -107,9 +117,8 @@ class CellTypes:
         return []
 
     def _is_decimal_mark(self, mark: str, text: str, name: str) -> bool:
-        if self._mark:
-            return mark == self._mark
-        if not _MAYBE_THOUSANDS.fullmatch(text) or (mark, self._separator, name) == (".", ",", "number"):
+        clear = not _MAYBE_THOUSANDS.fullmatch(text) or (mark, self._separator, name) == (".", ",", "number")
+        if mark == self._mark or (clear and not self._mark):
             return True
         if not self._has_warned:
             self._has_warned = True

@@ -1,5 +1,6 @@
 """CSV cells take the types of a schema, but only where it refuses their text."""
 
+from decimal import Decimal
 from typing import Literal
 
 import msgspec
@@ -52,3 +53,16 @@ def test_a_column_in_another_letter_case_gets_a_warning(capsys):
     warn_of_letter_case({"properties": {"cents": {}, "shop": {}}}, ["Cents", "shop", "Remarks"])
     (line,) = capsys.readouterr().err.splitlines()
     assert "'Cents' does not fill the schema's field 'cents'" in line
+
+
+def test_a_decimal_takes_a_comma_and_stays_text_with_all_its_digits(capsys):
+    cells = {"1234567890123456,70": '"1234567890123456.70"', " 1.5": '"1.5"', "": "null", "1,2,": '"1,2,"'}
+    assert {text: convert(Decimal | None, text, ";") for text in cells} == cells
+    assert convert(Decimal, "1,250", ";", ",") == convert(Decimal, "1.250") == '"1.250"'
+    assert not capsys.readouterr().err
+
+
+@pytest.mark.parametrize("mark", [None, ","])
+def test_a_decimal_that_may_have_a_thousands_separator_gets_a_warning(capsys, mark):
+    convert(Decimal | None, "1.250", ";", mark)
+    assert "1.250 is ambiguous" in capsys.readouterr().err
