@@ -118,7 +118,7 @@ def _redirected(client: SyncClient, address: str) -> Iterator[SyncClient]:
     """Open a client at another address. It stays closed afterwards, so a stray call reaches no broker."""
     inner = client._client
     if inner._session is not None:
-        raise FailedPreconditionError("the client is open: create it with connect_sync(lazy=True)")
+        raise FailedPreconditionError("the client is open: close it, or use connect_sync(lazy=True)")
     before = inner._endpoints, inner._effects
     inner._endpoints, inner._effects = address, replace(inner._effects, credentials=no_credentials)
     try:
