@@ -10,7 +10,7 @@ import msgspec
 
 from holdfast.common.payload_types import needs_pydantic
 from holdfast.schemas import msgspec_types
-from holdfast.schemas.documents import constants, parse, refused, subschemas, target, to_text
+from holdfast.schemas.documents import constants, refused, subschemas, target, to_text
 from holdfast.schemas.scalars import COMPUTED, RULES, leave_unchecked
 from holdfast.schemas.validator import OPTIONS
 
@@ -66,7 +66,7 @@ def _generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
     except Exception as error:
         raise refused(f"cannot be made from {kind!r:.200}: {error}") from error
     # The libraries share parts of the document with annotations, and use numeric tags as keys.
-    document = dict(parse(to_text(msgspec.to_builtins(document, str_keys=True))))
+    document = dict(msgspec.json.decode(to_text(msgspec.to_builtins(document, str_keys=True))))
     for schema in subschemas(document):
         if len(schema.get("enum", ())) == 1:
             (schema["const"],) = schema.pop("enum")

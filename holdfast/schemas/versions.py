@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -9,7 +10,7 @@ from typing import Any, NamedTuple
 
 from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.compatibility import Difference, compare
-from holdfast.schemas.documents import parse, subschemas, to_text
+from holdfast.schemas.documents import MAX_SCHEMA_BYTES, children, parse, subschemas, to_text
 from holdfast.schemas.normal_form import normal_form
 from holdfast.schemas.python_types import GENERATED, document_of, legacy_document_of
 from holdfast.schemas.scalars import DECIMAL
@@ -17,6 +18,9 @@ from holdfast.schemas.validator import validator_of
 from holdfast.v1.schemas_pb2 import SchemaVersion
 
 _MAX_NAMED = 5
+_VALUE_KEYWORD = re.compile(
+    r"type|enum|required|format|pattern|(min|max)imum|(min|max|exclusive|multiple|unique|dependent)[A-Z]\w+"
+)
 _DECIMAL_PATTERNS = (DECIMAL, "^(?!^[-+.]*$)")
 
 
@@ -45,8 +49,21 @@ class Proposal:
     def __init__(self, schema: Any) -> None:
         self._kind = None if isinstance(schema, dict | bool) else schema
         self.text = to_text(schema if isinstance(schema, dict | bool) else document_of(schema))
-        validator_of(self.text)  # This refuses a schema that would be too costly to compare.
+        self.warnings: list[str] = []
+        try:
+            validator_of(self.text)  # This refuses a schema that would be too costly to compare.
+        except InvalidArgumentError as error:
+            if self._kind is None or len(self.text.encode()) <= MAX_SCHEMA_BYTES:
+                raise
+            self.text = to_text(legacy_document_of(schema))
+            validator_of(self.text)
+            self.warnings.append(f"{error}, so the type is described by the shorter rules of release 0.5")
         self._rules = normal_form(parse(self.text))
+        if isinstance(schema, dict) and schema and self._rules is not False:
+            if not any(children(self._rules)) and not any(map(_VALUE_KEYWORD.fullmatch, self._rules)):
+                self.warnings.append("the document has no rule at its top level, so it takes any JSON value")
+            if any(each.get("nullable") is True for each in subschemas(self._rules)):
+                self.warnings.append("OpenAPI's `nullable` has no effect; add \"null\" to the field's types")
 
     def plan(self, versions: Sequence[SchemaVersion], *, force: bool) -> Plan:
         """Compare the proposal with a topic's versions, which begin with the latest."""
@@ -84,8 +101,15 @@ class Proposal:
             )
             return Plan(latest.document, [hint] if normal_form(parse(latest.document)) != self._rules else [])
         # A new description makes a version, but two releases that start in turn must not use up all versions.
-        is_known = any(each.document == self.text for each in versions)
+        is_known = self._stable(self.text) in (self._stable(each.document) for each in versions)
         return Plan(latest.document) if is_known else Plan(self.text, is_cosmetic=True)
+
+    def _stable(self, text: str) -> str:
+        """Return a type's document without the values that can differ at each start, such as a host name."""
+        document = parse(text)
+        for schema in subschemas(document) if self._kind else ():
+            schema.update(dict.fromkeys(schema.keys() & {"default", "examples"}))
+        return to_text(document)
 
     def _verdict(self, versions: Sequence[SchemaVersion]) -> tuple[str, list[str]]:
         """Return the first conflict with the versions back to the last forced one, and the warnings."""

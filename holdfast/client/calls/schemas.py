@@ -125,7 +125,7 @@ class SchemaCalls(Calls):
             raise FailedPreconditionError(f"another caller has just deleted the schema of topic {topic!r}")
         if info.revision == present.revision != 0:  # Otherwise the counts have just started again.
             await self._count_violations(latest, info)
-        info.warnings.extend(filter(None, (plan.conflict, *plan.warnings)))
+        info.warnings.extend(filter(None, (plan.conflict, *plan.warnings, *proposal.warnings)))
         for warning in info.warnings:
             logger.warning("schema of topic %s: %s", topic, warning)
         return from_schema_info(topic, info)

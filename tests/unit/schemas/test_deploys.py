@@ -3,6 +3,7 @@
 import asyncio
 import json
 from dataclasses import make_dataclass
+from datetime import datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -101,3 +102,35 @@ async def test_a_publisher_is_told_once_of_a_value_that_is_not_read_back(bus, ca
     excluding, counting = create_model("Sale", cents=(int, Field(0, exclude=True))), order(("count", int))
     await bus.publish_many("t", [excluding(), *[excluding(cents=9), counting(Decimal(1), 1.5)] * 9])
     assert caplog.text.count("Sale.cents gets another value") == caplog.text.count("$.count") == 1
+
+
+async def test_a_default_or_example_that_differs_at_each_start_uses_up_no_versions(bus):
+    for host in "abc":
+        kind = create_model("Order", host=(str, Field(host, examples=[host])))
+        assert (await bus.set_schema("t", kind)).version == 1
+    assert (await bus.set_schema("t", kind, force=True)).version == 2
+
+
+async def test_a_type_that_only_just_fitted_in_release_0_5_can_still_be_set(bus):
+    wide = create_model("Wide", __doc__="x" * 125_000, **{f"f{n}": (datetime, ...) for n in range(50)})
+    await bus.set_schema("t", legacy_document_of(wide))
+    kept = await bus.set_schema("t", wide)
+    assert kept.version == 1
+    assert "limit is 131072" in kept.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("document", "warning"),
+    [
+        ({"openapi": "3.0.0", "components": {"schemas": {"Order": {"type": "object"}}}}, "no rule"),
+        ({"$defs": {"Order": {"type": "object"}}}, "no rule"),
+        ({"order": 7, "shop": "north"}, "no rule"),
+        ({"properties": {"note": {"type": "string", "nullable": True}}}, "nullable"),
+        ({"properties": {"nullable": True}}, None),
+        ({"maxLength": 3}, None),
+        ({}, None),
+    ],
+)
+async def test_a_document_that_does_not_mean_what_it_seems_to_gets_a_warning(bus, document, warning):
+    found = (await bus.set_schema("t", document, dry_run=True)).warnings
+    assert [warning in each for each in found] == ([True] if warning else [])
