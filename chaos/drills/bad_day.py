@@ -69,24 +69,26 @@ class BadDay(Drill):
         scene.require(not workers.died, "workers-survive", f"see {workers.log_name}: {workers.died}")
 
     async def _order(self, bus: Client) -> None:
-        """Publish healthy orders, and a bad one after every third until all bad ones are out."""
+        """Publish healthy orders, and a bad one after every second one until all bad ones are out."""
         bad = list(_BAD)
         while self._ordering:
             order = f"order {len(self._acked)}"
             await bus.publish("orders", order, key=order)
             self._acked[order] = time.monotonic()
-            if bad and len(self._acked) % 3 == 0:
+            if bad and len(self._acked) % 2 == 0:
                 await bus.publish("orders", bad.pop(), key=f"bad {order}")
             await asyncio.sleep(0.03)
 
 
 async def _break_things(scene: Scene, bus: Client, database: sqlite3.Connection) -> None:
     with scene.fault("bad-records", "workers", "they never get better", recovers=False):
-        await scene.settle(15.0)
+        while len(await bus.retries("ledger")) < len(_BAD):
+            await scene.settle(1.0)
+        await scene.settle(8.0)
     with scene.fault("outage", "database", "every write times out", recovers=False):
         database.execute("BEGIN EXCLUSIVE")
         await scene.settle(_OUTAGE_SECONDS)
-        await _require_finding(scene, bus, "In group ledger")
+        await _require_finding(scene, bus, "with OperationalError")
         database.execute("ROLLBACK")
     await scene.settle(_OUTAGE_SECONDS)
     await bus.create_topic("ballast", partitions=1)

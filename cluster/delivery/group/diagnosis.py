@@ -27,7 +27,7 @@ from holdfast.v1 import groups_pb2
 #: Partitions looked into, and rows read to find them.
 MOST_PARTITIONS = 8
 MOST_ROWS = 20_000
-#: Batches of a partition that are read to find a key that most records have.
+#: Batches that are read to find the most common key, and records to find the most common error.
 _SAMPLES = 8
 #: Bytes that are shown of a name.
 _SHOWN = 64
@@ -112,7 +112,11 @@ def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGrou
     rows = {at: retries.read(reader, flow_key(group.state.name, *at[:2]), at[2]) for at in places}
     failed = [place for time, place in calls if place and (time > recent or rows[place])]
     if 2 * len(failed) > len(calls) and (resting or len(set(failed)) >= _FAILING_RECORDS):
-        errors = Counter(row.errors[-1][1].partition(":")[0] for row in rows.values() if row and row.errors)
+        # The records that began to fail last show the outage. Older ones may just be bad.
+        newest = sorted(
+            (-row.first_failed_us, row.errors[-1][1]) for row in rows.values() if row and row.errors
+        )
+        errors = Counter(text.partition(":")[0] for _, text in newest[:_SAMPLES])
         found.error = errors.most_common(1)[0][0][:_SHOWN] if errors else ""
         found.bottleneck, found.failing_share = groups_pb2.BOTTLENECK_FAILING, len(places) / len(calls)
     if resting and found.waiting:

@@ -54,7 +54,7 @@ class GroupDiagnosis:
         held_up: about how many records wait for ``name`` or ``place``.
         place: topic, partition and offset. For "partitions", it is the partition with the largest lag.
         failing_share: the share of the latest calls that failed, if failures hold the group up; otherwise 0.
-        error: the most frequent error of those calls, up to its first colon, if it is known.
+        error: the usual error of the records that began to fail last, up to its first colon, if it is known.
         paused_members: the members that have paused delivery, for example because their breaker is open.
     """
 

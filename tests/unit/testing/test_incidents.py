@@ -136,3 +136,16 @@ async def test_many_records_are_resolved_in_few_entries_around_a_settled_one(wor
     assert await bus.retries("ledger") == spared
     assert test.attempts("ledger").count(2) == 49 * (action == "retry")
     assert len({it.value for it in test.dead_letters("dead")}) == 49 * (action == "dead-letter")
+
+
+async def test_old_bad_records_do_not_hide_the_error_of_an_outage(world):
+    test, bus = world
+
+    @test.subscriber("orders", group="ledger", ordering="none")
+    async def book(order: int) -> None:
+        raise ConnectionError if order else KeyError
+
+    for orders in ([0] * 20, [1] * 6):
+        await bus.publish_many("orders", orders)
+        await test.advance(2)
+    assert (await bus.diagnose_group("ledger")).error == "ConnectionError"
