@@ -3,14 +3,20 @@
 import asyncio
 import os
 import shutil
+from unittest.mock import Mock
 
 import pytest
 
 import holdfast
 import holdfast.backup
+from holdfast.backup import restoring
+from holdfast.backup.targets import Directory
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cluster.archive import ownership
 from holdfast.errors import FailedPreconditionError, StorageError
+from holdfast.rpc.archive.repair import ArchiveRepairService
+from holdfast.v1.archive_pb2 import RepairObjectRequest
 from tests.waiting import eventually
 
 from .archived import KEY, archiving, files, holds_key, running
@@ -67,6 +73,20 @@ async def test_a_repair_takes_neither_damaged_nor_foreign_bytes(site, tmp_path):
     assert not (tmp_path / "archive").exists()
 
 
+@pytest.mark.parametrize("owner", ["another archive", "recovered cluster"])
+async def test_a_repair_writes_nothing_to_the_location_of_another_cluster(site, tmp_path, monkeypatch, owner):
+    site.file.unlink()
+    report = await site.bus.verify_archive()
+    if owner == "another archive":
+        (tmp_path / "archive" / ownership.MARKER).write_text("ab-1")
+    else:
+        monkeypatch.setattr(ownership, "may_upload", lambda *_: False)
+    request = RepairObjectRequest(object_number=report.objects[0].number, data=site.copy.read_bytes())
+    with pytest.raises(holdfast.HoldfastError, match=owner):
+        await ArchiveRepairService(site.node).repair(request, 60)
+    assert not site.file.exists()
+
+
 async def test_a_forget_lets_backups_erases_and_moves_go_on(site, tmp_path):
     bus = site.bus
     flip(site.file)
@@ -120,6 +140,9 @@ async def test_a_restore_skips_only_the_damaged_records_and_only_on_request(site
     places = tmp_path / "backup", tmp_path / "restored"
     with pytest.raises(StorageError, match="--skip-damaged"):
         holdfast.backup.restore(*places, archive=tmp_path / "new")
+    declined = {"archive": tmp_path / "new", "skip_damaged": True, "on_gaps": Mock(side_effect=EOFError)}
+    with pytest.raises(EOFError):
+        restoring.restore(Directory(places[0]), places[1], **declined)
     done = holdfast.backup.restore(*places, archive=tmp_path / "new", skip_damaged=True)
     assert (done.gaps[0].start_offset, done.gaps[-1].end_offset, done.records) == (0, end, 18 - end)
     async with running(tmp_path / "restored") as restored:
@@ -127,6 +150,14 @@ async def test_a_restore_skips_only_the_damaged_records_and_only_on_request(site
         assert [each.offset async for each in restored.bus.replay("t", start=end)] == list(range(end, 18))
         with pytest.raises(StorageError, match=f"offsets 0 to {end - 1} were lost"):
             await restored.records()
+
+
+async def test_a_repeated_restore_deletes_only_its_own_leftovers(site, tmp_path):
+    new = Directory(tmp_path / "new")
+    for name in ("holdfast-restoring", "notes.txt", leftover := "ab/1/000000000001-0a.chunks"):
+        new.write(name, b"")
+    holdfast.backup.restore(tmp_path / "backup", tmp_path / "restored", archive=tmp_path / "new")
+    assert {"notes.txt", leftover}.intersection(new.names()) == {"notes.txt"}
 
 
 async def test_a_full_backup_replaces_a_damaged_file(site, tmp_path, caplog):

@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 import typer
@@ -15,7 +16,7 @@ from holdfast.cli.actions.member_checks import still_to_remove
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.client.options import ClientOptions
 from holdfast.cluster import promotion
-from holdfast.cluster.configuration import MAX_PARENTS, Parent
+from holdfast.cluster.configuration import MAX_PARENTS, Configuration, Member, Parent
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.lost_records import LostRecords
 from holdfast.errors import (
@@ -28,8 +29,9 @@ from holdfast.errors import (
 )
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.peer.tcp import HELLO_BYTES
-from holdfast.storage import topics
+from holdfast.storage import configuration, incarnation, journal, topics
 from holdfast.storage.identity import open_store
+from holdfast.storage.memory_store import MemoryStore
 from holdfast.v1 import peer_pb2
 
 
@@ -316,6 +318,52 @@ def test_a_standby_that_has_committed_more_is_fenced_with_its_data(make):
     sites.lose_east()
     assert sites.fenced() == ["n3"]
     assert sites.lost("n3") == [b"more"]
+
+
+def test_the_export_includes_entries_that_the_disk_has_not_applied_and_no_erased_records(make):
+    sites = make(2)
+    sites.cut_off(["n2"])
+    sites.run(sites.bus.publish_many("t", [b"secret", b"kept"], ["ada", "bob"]))
+    sites.run(sites.bus.erase("t", "ada"))
+    sites.cut_off(["n3"])
+    log, leader = sites.core("n3").journal, sites.core("n1").journal
+    sites.publish(b"acknowledged")
+    for index in range(log.last_index + 1, leader.last_index + 1):
+        log.add(leader.command(index), index, log.last_term)
+    sites.cluster.crash("n1")
+    sites.cluster.network.heal_all()
+    sites.lose_east()
+    assert sites.lost("n3") == [b"kept", b"acknowledged"]
+
+
+def test_entries_of_a_later_leader_are_not_taken_for_the_uncommitted_end_of_the_promoted_log():
+    w = MemoryStore().writer()
+    for index, term in enumerate([1, 1, 2, 2], start=2):
+        journal.append(w, index, term, journal.EntryKind.NO_OP, b"")
+    journal.set_term_and_vote(w, 2, None)
+    journal.set_commit(w, 5)
+    assert promotion.shared_index(w, Mock(Parent, commit_index=2, last_index=5, last_term=1)) == 3
+
+
+def test_a_promotion_is_committed_and_remembers_the_unfenced_brokers_of_an_earlier_one(make):
+    sites = make()
+    sites.cluster.crash("n2")
+    w = sites.cluster.nodes["n2"].store.writer()
+    plan = promotion.plan(w, "n2")
+    plan = replace(plan, before=replace(plan.before, unfenced=(Member("n0"),)))
+    promotion.promote(w, plan, 16 * b"d", 16 * b"h")
+    note = configuration.read_notes(w)[-1]
+    assert journal.read_meta(w).commit_index == note.index
+    assert [each.node_id for each in Configuration.decode(note.content).unfenced] == ["n0", "n1"]
+
+
+def test_a_standby_that_is_copying_onto_a_new_disk_cannot_be_promoted(make):
+    sites = make()
+    sites.cluster.crash("n2")
+    w = sites.cluster.nodes["n2"].store.writer()
+    incarnation.write(w, incarnation.Incarnation(16 * b"x", 1, LATEST))
+    with pytest.raises(FailedPreconditionError, match="has not finished copying"):
+        promotion.plan(w, "n2")
 
 
 def test_an_uncommitted_entry_does_not_pass_for_the_promotion(make):

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from holdfast.cluster.archive.planning import ObjectDraft, Sizes, waiting
 from holdfast.cluster.erasure.vacuum import vacuum
+from holdfast.cluster.state.archive_losses import forget_op
 from holdfast.cluster.state.archive_ops import store_op
 from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.retention import plan_trims
@@ -235,3 +236,23 @@ def test_the_row_and_the_name_of_a_salted_object_never_change():
     _, stored = next(w.scan(Table.ARCHIVE))
     assert stored == bytes.fromhex("00000002 0000000000000003 03 00000005 00000004") + b"saltsalt\xab"
     assert (archive.read_object(w, 1), row.name) == (row, "ab/2/000000000001-73616c7473616c74.chunks")
+
+
+def test_a_move_needs_the_same_marker_and_no_upload_since_its_check():
+    replica = filled()
+    move = {"url": "/copy", "marker": "token", "next_object": archive.next_number(replica.w)}
+    archive_topic(replica, 1, {})
+    replica.refused(op(set_archive=move))
+    move["next_object"] += 1
+    replica.refused(op(set_archive=move | {"marker": "other"}))
+    replica.do(op(set_archive=move))
+
+
+def test_only_a_chunk_that_is_still_stored_is_given_up_or_reported():
+    replica = filled()
+    (chunk,) = archive_topic(replica, 1, {}, below=4)
+    replica.do(forget := op(forget_chunks=forget_op([chunk]).forget_chunks))
+    replica.refused(forget)
+    replica.refused(op(forget_chunks=forget_op([archive.chunk_at(replica.w, 1, 0, 0)]).forget_chunks))
+    replica.do(op(report_damage={"damaged": [chunk.object_number]}))
+    assert archive.damaged_numbers(replica.w) == []

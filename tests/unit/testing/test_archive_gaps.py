@@ -1,5 +1,7 @@
 """An operator gives up lost archived records, and every kind of reader notices the gap."""
 
+from dataclasses import replace
+
 import pytest
 
 import holdfast
@@ -170,6 +172,36 @@ async def test_what_is_only_unreachable_is_never_given_up(client, store, fault, 
         monkeypatch.setattr(bucket, "before", before)
     with pytest.raises(holdfast.HoldfastError, match=r"is down|is mounted"):
         await client.forget_archived(report, timeout=0.2)
+    assert (await client.archive_status()).topics[0].records == 12
+
+
+async def test_a_shown_chunk_that_has_come_back_in_a_damaged_object_is_kept(client, store):
+    intact = store.objects.pop(store.name)
+    report = await client.verify_archive()
+    store.objects[store.name] = intact[:-1]
+    assert [gap.start_offset for gap in await client.forget_archived(report)] == [6]
+
+
+async def test_a_read_that_an_unmount_has_cut_short_proves_no_loss(client, store, monkeypatch):
+    store.objects[store.name] = store.objects[store.name][:1]
+    report = await client.verify_archive()
+
+    async def before(method, name):
+        if name == store.name:
+            store.objects.pop(MARKER)
+
+    monkeypatch.setattr(store.bucket, "before", before)
+    with pytest.raises(FailedPreconditionError, match="is mounted"):
+        await client.forget_archived(report)
+
+
+async def test_a_request_for_another_topic_or_for_part_of_a_chunk_gives_up_nothing(client, store):
+    await client.create_topic("other")
+    del store.objects[store.name]
+    report = await client.verify_archive()
+    (lost,) = report.objects
+    for changed in ({"topic": "other"}, {"damage": (replace(lost.damage[0], end_offset=5),)}):
+        assert await client.forget_archived(replace(report, objects=(replace(lost, **changed),))) == []
     assert (await client.archive_status()).topics[0].records == 12
 
 
