@@ -36,8 +36,15 @@ _TIMES = {
     for seconds in (True, False)
     for zone, end in ((True, _ZONE), (False, ""), (None, _ZONE + "?"))
 }
+_DAYS_AND_TIME = r"(\d{1,9}D)?(T(\d{1,9}H)?(\d{1,9}M)?(\d{1,10}(\.\d{1,12})?[HMS]))?$"
+_DURATIONS = {
+    False: "^[+-]?P" + _DAYS_AND_TIME,
+    True: r"^[+-]?P(\d{1,7}Y)?(\d{1,7}M)?(\d{1,7}W)?" + _DAYS_AND_TIME,
+}
 #: Maps a format with a pattern to one pattern that checks both, which saves the broker a call into Python.
 COMBINED = {(name, pattern): pattern.replace(_DATE, _CALENDAR) for (name, _, _), pattern in _TIMES.items()}
+# The format of a duration adds only that something follows the "P".
+COMBINED |= {("duration", pattern): pattern.replace("P", r"P\B") for pattern in _DURATIONS.values()}
 
 #: These parts of a character class match at least, and at most, what an escape matches in Python.
 _AT_LEAST = {
@@ -64,11 +71,8 @@ def time_schema(name: str, *, seconds: bool, zone: bool | None) -> dict[str, Any
 
 def duration_schema(*, years: bool) -> dict[str, Any]:
     """Return the schema of a duration. msgspec reads no years, months or weeks."""
-    longer = r"(\d{1,7}Y)?(\d{1,7}M)?(\d{1,7}W)?" if years else ""
-    hours, fraction = r"(\d{1,9}H)?(\d{1,9}M)?", r"\.\d{1,12}"
-    pattern = rf"^[+-]?P{longer}(\d{{1,9}}D)?(T{hours}(\d{{1,10}}({fraction})?[HMS]))?$"
     rules = _given({"kind": "duration", "no years": not years or None})
-    return {"type": "string", "format": "duration", "pattern": pattern, RULES: rules}
+    return {"type": "string", "format": "duration", "pattern": _DURATIONS[years], RULES: rules}
 
 
 def decimal_schema(limits: dict[str, Any]) -> dict[str, Any]:

@@ -4,6 +4,9 @@ import asyncio
 import json
 from dataclasses import make_dataclass
 from datetime import datetime
+
+
+from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
 
@@ -134,3 +137,11 @@ async def test_a_type_that_only_just_fitted_in_release_0_5_can_still_be_set(bus)
 async def test_a_document_that_does_not_mean_what_it_seems_to_gets_a_warning(bus, document, warning):
     found = (await bus.set_schema("t", document, dry_run=True)).warnings
     assert [warning in each for each in found] == ([True] if warning else [])
+
+
+async def test_a_duration_needs_an_amount(bus):
+    await bus.set_schema("t", list[timedelta])
+    await bus.publish("t", ["P1D", "-PT0.5S"])
+    for text in ("P", "-P", "PT"):
+        with pytest.raises(SchemaError, match='not a "duration" that the type reads'):
+            await bus.publish("t", [text])
