@@ -126,9 +126,11 @@ class Proposal:
             if conflict or old.breaking:
                 break
         if not conflict and self._is_legacy(latest := versions[0]):
-            found = compare(self._rules, normal_form(parse(latest.document)))
-            if paths := _named(each.path for each in found if each.breaks):
+            stored = normal_form(parse(latest.document))
+            if paths := _named(each.path for each in compare(self._rules, stored) if each.breaks):
                 warnings.append(f"version {latest.version} checked {paths} less strictly; run check_schema")
+            if paths := _named(each.path for each in compare(stored, self._rules) if each.breaks):
+                warnings.append(f"set_schema in clients of release 0.5 may now fail, because of {paths}")
         return conflict, warnings
 
     def _compare(self, old: SchemaVersion, *, reverse: bool = False) -> list[Difference]:
