@@ -152,16 +152,19 @@ class Telemetry:
         """Flush and stop, within seconds; export errors are logged by the exporters."""
         if self._page is not None:
             self._page.close()
-        # The exporters try for ten seconds each, and only their own end cuts that short.
-        patience = threading.Timer(_FLUSH_S, self._give_up)
-        patience.start()
-        try:
-            if self._sender is not None:
-                self._sender.close()
-            if self._tracers is not None:
-                self._tracers.shutdown()
-        finally:
-            patience.cancel()
+        # The exporters try for ten seconds each. In OpenTelemetry 1.32, even their shutdown waits for that.
+        for step in (self._flush, self._give_up):
+            thread = threading.Thread(target=step, name="holdfast-telemetry-stop", daemon=True)
+            thread.start()
+            thread.join(_FLUSH_S)
+            if not thread.is_alive():
+                return
+
+    def _flush(self) -> None:
+        if self._sender is not None:
+            self._sender.close()
+        if self._tracers is not None:
+            self._tracers.shutdown()
 
     def _give_up(self) -> None:
         logger.warning(
@@ -222,7 +225,7 @@ def start(
         span_exporter = OTLPSpanExporter(endpoint=collector.endpoint, insecure=collector.insecure)
     if span_exporter is not None:
         exporters.append(span_exporter)
-        tracers = TracerProvider(resource=resource, sampler=ParentBased(ALWAYS_ON))
+        tracers = TracerProvider(resource=resource, sampler=ParentBased(ALWAYS_ON), shutdown_on_exit=False)
         tracers.add_span_processor(BatchSpanProcessor(span_exporter))
     counts = bool(settings.prometheus or metric_exporter)
     made = Telemetry(

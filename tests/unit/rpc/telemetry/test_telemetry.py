@@ -4,6 +4,7 @@ import socket
 import threading
 import time
 import urllib.request
+from types import SimpleNamespace
 
 import pytest
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -216,6 +217,15 @@ def test_a_collector_that_does_not_answer_delays_no_stop(
         made.close()
         assert time.monotonic() - began < 8
     assert "the collector did not answer within 0.2 s" in caplog.text
+
+
+def test_an_exporter_whose_shutdown_hangs_delays_no_stop(monkeypatch):
+    monkeypatch.setattr("holdfast.rpc.telemetry.export._FLUSH_S", 0.01)
+    made, released, ended = start(prometheus="127.0.0.1:0"), threading.Event(), []
+    made.send(SimpleNamespace(export=lambda _: None, shutdown=lambda: ended.append(released.wait(10))))
+    made.close()
+    assert not ended
+    released.set()
 
 
 @pytest.mark.parametrize(("scheme", "first_bytes"), [("https", b"\x16\x03"), ("http", b"PR")])
