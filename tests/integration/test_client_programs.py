@@ -260,6 +260,17 @@ for _ in range(20):
 
 
 @pytest.mark.slow
+def test_without_fork_handlers_the_poller_needs_no_call_into_libc(program: Program, monkeypatch) -> None:
+    monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")
+    done = program("""
+from holdfast.client.process import poller
+del poller.ctypes
+holdfast.connect_sync(A).close()
+""")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
 def test_short_event_loops_beside_a_synchronous_client_log_nothing(program: Program) -> None:
     done = program("""
 async def publish():

@@ -23,9 +23,6 @@ from holdfast.errors import FailedPreconditionError
 
 logger = logging.getLogger("holdfast.client.forking")
 
-#: This variable turns off gRPC's own fork handlers, which other libraries' synchronous channels need.
-_SWITCH = "GRPC_ENABLE_FORK_SUPPORT"
-_HANDLERS = os.environ.get(_SWITCH, "1").lower() not in ("0", "false", "no")
 #: Names of gRPC's own threads.
 _THREADS = frozenset(("event_engine", "lifeguard", "grpc_global_tim", "grpc_shutdown"))
 #: For what a client that disconnects is at. Longer is no use: the process would seem to hang.
@@ -122,12 +119,12 @@ class Forks:
             while busy() and time.monotonic() < deadline:
                 time.sleep(0.001)
             self._shared = _runs() and not poller.is_running()
-        self._running = poller.is_running() if _HANDLERS else _runs()
-        if _HANDLERS and poller.is_ordinary():
+        self._running = poller.is_running() if poller.HAS_FORK_HANDLERS else _runs()
+        if poller.HAS_FORK_HANDLERS and poller.is_ordinary():
             logger.warning(
                 "a process forks while asynchronous gRPC channels are open, and gRPC's fork handlers may "
                 "crash the child: set %s=0, or import holdfast.client before any channel is opened",
-                _SWITCH,
+                poller.FORK_SWITCH,
             )
 
     def after_in_parent(self) -> None:

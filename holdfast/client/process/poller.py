@@ -18,6 +18,9 @@ from typing import Any
 
 from holdfast.client.process.green_threads import original
 
+#: This variable turns off gRPC's own fork handlers, which other libraries' synchronous channels need.
+FORK_SWITCH = "GRPC_ENABLE_FORK_SUPPORT"
+HAS_FORK_HANDLERS = os.environ.get(FORK_SWITCH, "1").lower() not in ("0", "false", "no")
 #: This is the name of the function that gRPC runs on the thread.
 _POLL = "_poll_wrapper"
 _STACK_BYTES = ctypes.c_size_t(8 << 20)
@@ -49,7 +52,7 @@ class _Poller:
 
     def start(self) -> None:
         self._alive.acquire()
-        if sys.platform == "linux":
+        if sys.platform == "linux" and HAS_FORK_HANDLERS:
             self._start_on_own_stack(_Poller.latest)
         else:
             original("start_new_thread")(self._run, ())
