@@ -74,7 +74,7 @@ class LocalEngine:
     def reconfigure(self, change: Change, token: object, deadline: float) -> None:
         if change(self._broker.configuration) != self._broker.configuration:
             _no_other_broker()
-        self.read_barrier(token, deadline)
+        self._answer(Completed(token, log_pb2.OpResult(), None, self._broker.index))
 
     def hand_over(self, node_id: str, timeout: float) -> None:
         _no_other_broker()

@@ -3,10 +3,7 @@
 import asyncio
 import json
 from dataclasses import make_dataclass
-from datetime import datetime
-
-
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 
