@@ -140,7 +140,8 @@ class Relay:
 
     @property
     def _clock(self) -> Clock:
-        return getattr(self._bus, "clock", None) or Clock()
+        clock = getattr(self._bus, "clock", None)  # A user's own publisher may mean something else by it.
+        return clock if isinstance(clock, Clock) else Clock()
 
     async def _poll_now(self) -> None:
         """Read the outbox at once, and wait until nothing more can be published."""

@@ -36,6 +36,7 @@ class Bus:
 
     def __init__(self) -> None:
         self.options = ClientOptions()
+        self.clock = lambda: 0  # The protocol of a publisher does not reserve this name.
         self.stored: list[tuple[str, bytes]] = []
         self.records: list[dict[str, Any]] = []
         self.calls = 0
