@@ -7,6 +7,8 @@ from holdfast.errors import InvalidArgumentError, LimitExceededError
 from holdfast.v1 import monitoring_pb2 as pb
 
 MAX_REPORTS = 1_000
+#: The publishers of one topic must not crowd out the reports of all others.
+MAX_PER_TOPIC = 100
 #: A relay repeats its reports, so an older report belongs to a relay that has stopped or has nothing to say.
 KEEP_US = 300_000_000
 _MAX_NAME = 255
@@ -23,8 +25,11 @@ class OutboxReports:
         """Replace a report. A count of 0 is kept too, because it outdates the reports of other brokers."""
         if max(len(table), len(topic)) > _MAX_NAME:
             raise InvalidArgumentError(f"the name of a table or topic has at most {_MAX_NAME} characters")
-        if (table, topic) not in self._reports and len(self.recent()) >= MAX_REPORTS:
-            raise LimitExceededError(f"the broker already holds {MAX_REPORTS} reports; see `holdfast doctor`")
+        if (table, topic) not in self._reports:
+            topics = [each.topic for each in self.recent()]
+            if len(topics) >= MAX_REPORTS or topics.count(topic) >= MAX_PER_TOPIC:
+                limits = f"{MAX_REPORTS} reports, and {MAX_PER_TOPIC} for one topic"
+                raise LimitExceededError(f"a broker holds at most {limits}; see `holdfast doctor`")
         report = pb.OutboxReport(table=table, topic=topic, rows=rows, time_us=self._clock.wall_us())
         self._reports[table, topic] = report
 

@@ -136,3 +136,12 @@ async def test_reports_of_outboxes_are_bounded_and_expire(client, test, monkeypa
         assert (await client.activity()).set_aside == (("outbox", "a", 2),)
         await test.advance(301)
         assert not (await client.activity()).set_aside
+
+
+async def test_the_outboxes_of_one_topic_leave_room_for_others(client, test):
+    async with client:
+        for tenant in range(100):
+            await client.report_outbox(f"tenant{tenant}.outbox", "a", 1)
+        with pytest.raises(LimitExceededError, match="100 for one topic"):
+            await client.report_outbox("outbox", "a", 1)
+        await client.report_outbox("outbox", "b", 1)
