@@ -98,3 +98,30 @@ def test_no_task_is_lost_when_a_worker_and_the_leader_are_killed(tmp_path):
             (tmp_path / "gate").touch()
             eventually_sync(lambda: count("done") == 100 and not waiting(bus, "celery.celery"))
         assert not list(bus.dead_letters("celery.dead"))
+
+
+@pytest.mark.not_with_secure("has certificates of its own")
+def test_a_worker_runs_with_the_grants_of_release_0_5_and_with_none_for_dead_letters(tmp_path, capfd):
+    def run_a_task(identity):
+        files = {f"HOLDFAST_{name.upper()}": path for name, path in client_files(identity).items()}
+        command = "celery", "-A", "celery_app", "worker", "--pool=solo", "--without-mingle"
+        with running(address, *command, TASK_FOLDER=str(tmp_path), **files):
+            if identity == "narrow":
+                eventually_sync(lambda: "no longer stores failures" in capfd.readouterr().err)
+            else:
+                eventually_sync(lambda: "celery.dead" in [group.name for group in admin.groups()])
+            assert app.tasks["total"].delay([1, 2]).get(timeout=60, interval=0.1) == 3
+
+    with LocalCluster(tmp_path / "broker", size=1, secure=True) as cluster:
+        (address,), client_files = cluster.endpoints, cluster.security.client_files
+        app = make_app(address, tmp_path, client=client_files())
+        with app, holdfast.connect_sync(address, **client_files()) as admin:
+            for topic in ("bindings", "exchange.celeryev", "exchange.celery.pidbox"):
+                admin.create_topic(f"celery.{topic}", partitions=1)
+            create_queue_with_short_lease(admin)
+            for action in ("publish", "consume"):
+                admin.allow("documented", action, "celery.*")
+                for name in ("celery", "bindings", "exchange.*"):
+                    admin.allow("narrow", action, f"celery.{name}")
+            run_a_task("narrow")
+            run_a_task("documented")
