@@ -73,6 +73,20 @@ def add_marks(w: Writer, topic_id: int, n: int) -> None:
         w.delete(Table.CURSORS, key)
 
 
+def shortening(r: Reader) -> tuple[int, bytes] | None:
+    """Return a topic whose marks still have to get a shorter window, and the digest to continue at."""
+    row = next(r.scan(Table.CURSORS, b"short", b"short" + b"\xff" * 5), None)
+    return None if row is None else (_OF_TOPIC.unpack(row[0])[1], row[1])
+
+
+def set_shortening(w: Writer, topic_id: int, digest: bytes) -> None:
+    """Store the cursor that ``shortening`` returns. An empty ``digest`` deletes the cursor."""
+    if digest:
+        w.put(Table.CURSORS, _OF_TOPIC.pack(b"short", topic_id), digest)
+    else:
+        w.delete(Table.CURSORS, _OF_TOPIC.pack(b"short", topic_id))
+
+
 def access_changed_at(r: Reader, *, gives: bool) -> int:
     """Return the log index of the last request to add (``gives``) or remove access, or 0."""
     value = r.get(Table.CURSORS, _GIVEN if gives else _TAKEN)

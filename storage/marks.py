@@ -85,6 +85,11 @@ def expire(w: Writer, now_us: int, limit: int) -> list[int]:
     return [topic_id for _, topic_id, _ in doomed]
 
 
+def keys_from(r: Reader, topic_id: int, digest: bytes) -> Iterator[bytes]:
+    """Yield the keys of a topic's marks in ``Table.MARKS``, from a digest on."""
+    return r.scan_keys(Table.MARKS, _KEY.pack(topic_id, digest), _KEY.pack(topic_id + 1, NO_DIGEST))
+
+
 def topic_of(key: bytes) -> int:
     """Return the topic id of the mark with this key in ``Table.MARKS``."""
     topic_id: int = _KEY.unpack(key)[0]

@@ -12,6 +12,7 @@ import xxhash
 
 from holdfast.cluster.state.catalog import no_such_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.limits import UPGRADE_REMEDY, WIDE_LEVEL
 from holdfast.cluster.state.marks import check_marks, store_marks
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.sequences import Duplicate, advance, check_sequence
@@ -175,9 +176,15 @@ def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, b
         raise MalformedBatchError(f"batches of {start - blob_start} bytes in a blob of {blob_length}")
     if newcomers and producers.count(w) + newcomers > limits.max_producers:
         raise LimitExceededError(
-            f"{limits.max_producers} idempotent producers are known, which is the limit; idle ones expire",
+            f"{limits.max_producers} idempotent producers are known, which is the limit; "
+            + producers_remedy(context.level),
             metadata={"limit": str(limits.max_producers)},
         )
     if keyed:
         check_marks(context, topic, op)
     return checked, keyed
+
+
+def producers_remedy(level: int) -> str:
+    """Say what helps when the cluster knows too many producers."""
+    return UPGRADE_REMEDY if level < WIDE_LEVEL else "lower the brokers' maintenance.producer_idle_ms"

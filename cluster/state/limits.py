@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+#: From this feature level on, keys and producers have wide limits, and a shorter window reaches stored keys.
+WIDE_LEVEL = 6
+UPGRADE_REMEDY = f"raise the limit with feature level {WIDE_LEVEL}: holdfast cluster upgrade"
+
 
 @dataclass(frozen=True, slots=True)
 class StateLimits:
@@ -103,7 +107,8 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     3: StateLimits(),
     4: StateLimits(),
     5: StateLimits(),
-    6: StateLimits(),
+    # These rows are on disk only, so the quota bounds them long before these numbers do.
+    6: StateLimits(max_marks_per_topic=10**9, max_marks=4 * 10**9, max_producers=10**9),
 }
 
 

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.limits import UPGRADE_REMEDY, WIDE_LEVEL
 from holdfast.errors import (
     DuplicateKeysError,
     FailedPreconditionError,
@@ -22,7 +23,7 @@ from holdfast.errors import (
     MalformedBatchError,
     OverloadedError,
 )
-from holdfast.storage import cursors, marks
+from holdfast.storage import cursors, marks, topics
 from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
@@ -100,11 +101,15 @@ def check_room(context: EntryContext, topic_id: int, wanted: int) -> None:
     if of_topic > expired.count(topic_id) or of_all > len(expired):
         bound = limits.max_marks_per_topic if of_topic > expired.count(topic_id) else limits.max_marks
         raise OverloadedError(
-            f"{bound} idempotency keys are remembered, which is the limit; they expire with the topic's "
-            "idempotency_ttl_ms: retry, or make it shorter",
+            f"{bound} idempotency keys are remembered, which is the limit; {marks_remedy(context.level)}",
             metadata={"limit": str(bound)},
             retry_after_ms=_FULL_RETRY_MS,
         )
+
+
+def marks_remedy(level: int) -> str:
+    """Say what helps when the cluster remembers too many idempotency keys."""
+    return UPGRADE_REMEDY if level < WIDE_LEVEL else "shorten idempotency_ttl_ms of the busiest topics"
 
 
 def store_marks(
@@ -130,9 +135,28 @@ def make_room(context: EntryContext, wanted: int) -> None:
 
 def expire_marks(context: EntryContext, op: log_pb2.ExpireMarksOp) -> log_pb2.OpResult:
     """Delete up to ``step_rows`` expired marks. Idle topics need this, as no append cleans them up."""
+    _shorten(context)
     _forget(context, min(op.limit, context.limits.step_rows))
     left = next(marks.expired(context.w, context.time_us), None)
     return log_pb2.OpResult(more=left is not None)
+
+
+def begin_shortening(context: EntryContext, topic_id: int) -> None:
+    """Have the next ExpireMarksOps apply a topic's shorter window, or its deletion, to its stored marks."""
+    if context.level >= WIDE_LEVEL and cursors.marks_of(context.w, topic_id):
+        cursors.set_shortening(context.w, topic_id, NO_DIGEST)
+
+
+def _shorten(context: EntryContext) -> None:
+    """Keep the next ``step_rows`` marks no longer than a new one. A mark does not tell its own age."""
+    w, step = context.w, context.limits.step_rows
+    if context.level < WIDE_LEVEL or (position := cursors.shortening(w)) is None:
+        return
+    topic = topics.read(w, position[0])
+    keys = list(islice(marks.keys_from(w, *position), step + 1))
+    for key in keys[:step]:
+        marks.shorten(w, key, context.time_us + (topic.idempotency_ttl_ms * 1000 if topic else 0))
+    cursors.set_shortening(w, position[0], keys[step][-DIGEST_BYTES:] if len(keys) > step else b"")
 
 
 def takes_no_keys(topic: str) -> FailedPreconditionError:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from itertools import islice
 
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import archive, marks, partitions, producers, topics
+from holdfast.storage import archive, cursors, marks, partitions, producers, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -81,14 +81,14 @@ def plan_expiry(
 def plan_mark_expiry(
     r: Reader, now_us: int, *, max_ops: int = MAX_OPS, limits: StateLimits | None = None
 ) -> list[log_pb2.Op]:
-    """Plan enough ExpireMarksOps to delete the expired marks, but at most ``max_ops``.
+    """Plan enough ExpireMarksOps to delete expired marks and to go on shortening, but at most ``max_ops``.
 
     ``now_us`` must come from the log clock, because the operations use that clock.
     """
     step = (limits or StateLimits()).step_rows
     expired = sum(1 for _ in islice(marks.expired(r, now_us), step * max_ops))
     op = log_pb2.Op(expire_marks=log_pb2.ExpireMarksOp(limit=step))
-    return [op] * -(-expired // step)
+    return [op] * max(-(-expired // step), cursors.shortening(r) is not None)
 
 
 def _before_by_time(

@@ -12,6 +12,7 @@ from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.maintenance import purge_topic
+from holdfast.cluster.state.marks import begin_shortening
 from holdfast.cluster.state.missed import count_deletion, note_deletion
 from holdfast.cluster.state.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state.results import topic_message
@@ -113,6 +114,8 @@ def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.Op
     row = replace(row, schema_revision=old.schema_revision)
     topics.write(context.w, row)
     context.catalog.forget(row.id)
+    if row.idempotency_ttl_ms < old.idempotency_ttl_ms:
+        begin_shortening(context, row.id)
     context.emit(TopicUpdated(row.id, row.name))
     return log_pb2.OpResult(topic=topic_message(row))
 
@@ -138,6 +141,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     context.catalog.forget(row.id)
     # Nobody can redrive from a deleted topic, so delete its hidden group. Sweeps delete the group's rows.
     groups.forget(context.w, HIDDEN_PREFIX + row.name)
+    begin_shortening(context, row.id)
     note_deletion(context, row)
     if count_deletion(context, row.id):
         purge_topic(context.w, row, context.limits.step_rows, context.time_us)

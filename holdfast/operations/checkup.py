@@ -84,7 +84,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
-    found += findings.of_outboxes(activity, limit)
+    found += [*findings.of_outboxes(activity, limit), *findings.of_totals(activity)]
     if checks.failures:
         found.append(Finding("warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")

@@ -140,6 +140,14 @@ def of_replication(health: ClusterHealth) -> Iterator[Finding]:
             yield Finding("warn", title, advice, command=command("cluster status", wait=True))
 
 
+def of_totals(activity: Activity) -> Iterator[Finding]:
+    """Yield a finding for each limit on the cluster's totals that is nearly reached."""
+    for name, used, maximum, remedy in activity.limits:
+        if used >= _FULL_SHARE * maximum:
+            title = f"The cluster has {used:,} of at most {maximum:,} {name.replace('_', ' ')}"
+            yield Finding("warn" if used < maximum else "bad", title, f"{remedy[:1].upper()}{remedy[1:]}.")
+
+
 def of_vacuum(health: ClusterHealth) -> Iterator[Finding]:
     """Yield the finding about erased records that are still in the brokers' files."""
     if names := ", ".join(each.node_id for each in health.brokers if each.info and each.info.needs_vacuum):

@@ -39,18 +39,32 @@ class GetActivityRequest(_message.Message):
     def __init__(self, after_us: _Optional[int] = ...) -> None: ...
 
 class GetActivityResponse(_message.Message):
-    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes")
+    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes", "limits")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SAMPLES_FIELD_NUMBER: _ClassVar[int]
     ELECTIONS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_US_FIELD_NUMBER: _ClassVar[int]
     OUTBOXES_FIELD_NUMBER: _ClassVar[int]
+    LIMITS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     samples: _containers.RepeatedCompositeFieldContainer[ActivitySample]
     elections: _containers.RepeatedCompositeFieldContainer[Election]
     certificate_expires_us: int
     outboxes: _containers.RepeatedCompositeFieldContainer[OutboxReport]
-    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ...) -> None: ...
+    limits: _containers.RepeatedCompositeFieldContainer[LimitUse]
+    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[LimitUse, _Mapping]]] = ...) -> None: ...
+
+class LimitUse(_message.Message):
+    __slots__ = ("name", "used", "maximum", "remedy")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    USED_FIELD_NUMBER: _ClassVar[int]
+    MAXIMUM_FIELD_NUMBER: _ClassVar[int]
+    REMEDY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    used: int
+    maximum: int
+    remedy: str
+    def __init__(self, name: _Optional[str] = ..., used: _Optional[int] = ..., maximum: _Optional[int] = ..., remedy: _Optional[str] = ...) -> None: ...
 
 class ActivitySample(_message.Message):
     __slots__ = ("time_us", "appended_per_second", "settled_per_second", "commit_median_seconds", "commit_p99_seconds", "lag", "data_bytes")

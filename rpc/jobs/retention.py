@@ -24,7 +24,7 @@ from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace
-from holdfast.storage import cursors
+from holdfast.storage import cursors, producers
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
@@ -34,6 +34,8 @@ logger = logging.getLogger("holdfast.rpc.leader_jobs")
 _MAX_STEPS = 1_024
 #: Trims of one look at all partitions.
 _PLANNED = 256
+#: A step looks at 1,000 producers, so that 30 runs look at all of them.
+_PRODUCERS_PER_STEP = 30_000
 #: After a step, the engine serves others for as long as the step took.
 _PACE = Pace(1, maximum_s=0.05)
 
@@ -73,11 +75,23 @@ class Retention(Job):
             if not trimmed:
                 break
             proposed += trimmed
-        expiry = await asyncio.to_thread(self._plan_expiry, self._times())
-        if expiry is not None and self._bridge.progress.role is Role.LEADER:
-            await self._propose(expiry)
+        return proposed + await self._expire_producers() + await self._expire_marks() + await self._sweep()
+
+    async def _expire_producers(self) -> int:
+        """Look at a share of the producers, and go on for as long as the steps find many idle ones."""
+        op = await asyncio.to_thread(self._plan_expiry, self._times())
+        proposed, known = 0, self._count_producers()
+        while op is not None and proposed < _MAX_STEPS and self._bridge.progress.role is Role.LEADER:
+            await self._propose(op)
             proposed += 1
-        return proposed + await self._expire_marks() + await self._sweep()
+            before, known = known, self._count_producers()
+            if proposed * _PRODUCERS_PER_STEP >= known and before - known < op.expire_producers.limit // 2:
+                break
+        return proposed
+
+    def _count_producers(self) -> int:
+        with self._store.read() as reader:
+            return producers.count(reader)
 
     async def _trim(self, ops: list[log_pb2.Op]) -> int:
         """Propose trims, report the records that they take from groups, and return how many were proposed."""

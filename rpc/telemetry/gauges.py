@@ -126,6 +126,7 @@ class BrokerGauges:
     groups: GroupsMoment = GroupsMoment()
     topics: TopicsMoment = TopicsMoment()
     marks: int = 0
+    limits: tuple[tuple[str, float], ...] = ()
     running_erasures: int = 0
     waiting_erasures: int = 0
     untracked_topics: int = 0
@@ -411,6 +412,13 @@ GAUGES = (
         "Delayed records that wait to be published to a topic",
         ("topic",),
         lambda g: [((each.topic,), each.waiting) for each in g.timers],
+    ),
+    Gauge(
+        "holdfast.limit.used",
+        "{share}",
+        "Share that the cluster uses of a limit on its totals; on the leader only",
+        ("limit",),
+        lambda g: [((name,), share) for name, share in g.limits],
     ),
     Gauge(
         "holdfast.timers.overdue",

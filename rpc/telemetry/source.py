@@ -16,6 +16,7 @@ from holdfast.cluster.results import EngineStatus, Role
 from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.replay_view import scan_replays
 from holdfast.cluster.state.route_view import describe_routes, scan_routes
+from holdfast.cluster.state.totals import read_totals
 from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node import descriptors
@@ -165,6 +166,7 @@ def read_gauges(
         groups=moment,
         topics=of_topics,
         marks=known,
+        limits=_limits(store) if leading else (),
         running_erasures=running_erasures,
         untracked_topics=untracked_topics,
         needs_vacuum=needs_vacuum,
@@ -178,6 +180,14 @@ def read_gauges(
         publishes_waiting=0 if shedder is None else shedder.waiting,
         voters=len(now.configuration.voters) if now.configuration else 1,
     )
+
+
+def _limits(store: Store) -> tuple[tuple[str, float], ...]:
+    try:
+        with store.read() as reader:
+            return tuple((each.name, each.used / each.maximum) for each in read_totals(reader))
+    except HoldfastError:
+        return ()  # The store is closing.
 
 
 def _routes(store: Store) -> tuple[routes_pb2.Route, ...]:

@@ -172,6 +172,18 @@ async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+async def test_a_table_that_fills(watched: Watched, tmp_path: Path) -> None:
+    async with holdfast.connect(watched.cluster.endpoints) as bus:
+        await watched.stays(10, some("holdfast_storage_writable", 1))
+        for first in range(0, 800, 50):
+            await asyncio.gather(*(bus.create_topic(f"t{first + n}", partitions=1) for n in range(50)))
+        await watched.stays(6, some("holdfast_limit_used", 0.8))
+        found = {each.title: each.advice for each in (await check_up(bus, limit=5)).findings}
+        assert found["The cluster has 800 of at most 1,000 topics"] == "Delete unused topics."
+    watched.expect("HoldfastLimitNearlyReached", tmp_path)
+
+
+@pytest.mark.slow
 async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         for topic in ("orders", "orders.dead"):

@@ -186,8 +186,8 @@ class BlockingCalls:
             max_record_bytes: the maximum size of a record. 0 means the broker's default.
             retention_ms: milliseconds after which records are trimmed. 0 means never.
             retention_bytes: the size to which each partition is trimmed. 0 means no limit.
-            idempotency_ttl_ms: how long the topic remembers new idempotency keys. Earlier keys keep their
-                time. With 0, the topic refuses keys.
+            idempotency_ttl_ms: how long the topic remembers new idempotency keys. From feature level 6 on,
+                earlier keys also expire once a shorter time has passed. With 0, the topic refuses keys.
             backlog: the backlog limits of all groups. An empty list removes all limits.
             priority: as in ``create_topic``. Brokers apply it at once, but open clients keep using the buffer
                 of the old priority.

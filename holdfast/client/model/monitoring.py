@@ -53,6 +53,8 @@ class Activity:
     certificates: tuple[tuple[str, datetime], ...] = ()
     #: The table, the topic and the number of the rows that relays of outboxes have set aside.
     set_aside: tuple[tuple[str, str, int], ...] = ()
+    #: The name, the use, the maximum and the remedy of each limit on the cluster's totals.
+    limits: tuple[tuple[str, int, int, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +162,7 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
         tuple(elections[term] for term in sorted(elections)),
         tuple((it.node_id, moment(it.certificate_expires_us)) for it in answers if it.certificate_expires_us),
         set_aside=tuple((*names, rows) for names, rows in sorted(set_aside.items()) if rows),
+        limits=tuple((it.name, it.used, it.maximum, it.remedy) for each in answers for it in each.limits),
     )
 
 

@@ -8,7 +8,8 @@ from collections import deque
 from collections.abc import Callable
 from datetime import datetime
 
-from holdfast.cluster.results import Progress
+from holdfast.cluster.results import Progress, Role
+from holdfast.cluster.state.totals import read_totals
 from holdfast.common.missed import recent_loss_in_words
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
@@ -80,7 +81,10 @@ class ActivityService(Service):
     async def get_activity(self, request: pb.GetActivityRequest, timeout: float) -> pb.GetActivityResponse:
         """Return this broker's samples and elections, without asking another broker."""
         expiry = self._certificate_expiry
+        with self._store.read() as reader:
+            limits = read_totals(reader) if self._bridge.progress.role is Role.LEADER else []
         return pb.GetActivityResponse(
+            limits=limits,
             node_id=self._node.topology.node_id,
             samples=[sample for sample in self._samples if sample.time_us > request.after_us],
             elections=self._elections,

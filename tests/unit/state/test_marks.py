@@ -270,3 +270,19 @@ def test_a_snapshot_has_them() -> None:
     assert copy.dump() == replica.dump()
     assert repeats(copy, keyed(topic_id, (0, "ab"))) == [(0, 0, 0, 0), (0, 1, 1, 0)]
     assert marks.read(copy.w, topic_id, digest("a"), T0) == marks.read(replica.w, topic_id, digest("a"), T0)
+
+
+@pytest.mark.parametrize(("level", "left"), [(5, 7), (6, 0)])
+@pytest.mark.parametrize("remedy", [update("t", idempotency_ttl_ms=TTL_MS), delete("t")], ids=["cut", "gone"])
+def test_stored_keys_follow_a_shorter_window_or_a_deletion(remedy: bytes, level: int, left: int) -> None:
+    limits = StateLimits(step_rows=2)
+    replica = Replica(limits, level=level)
+    ids = [replica.topic(name, 1, idempotency_ttl_ms=86_400_000) for name in "stu"]
+    for topic_id in ids:
+        replica.do(keyed(topic_id, (0, "abcdefg")))
+    replica.do(remedy)
+    for _ in range(2):
+        while ops := plan_mark_expiry(replica.w, replica.time_us, limits=limits):
+            replica.run(*map(encode_op, ops))
+        replica.time_us += TTL_US
+    assert [cursors.marks_of(replica.w, topic_id) for topic_id in ids] == [7, left, 7]

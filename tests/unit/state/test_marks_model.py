@@ -32,6 +32,7 @@ class Model:
     rows: dict[tuple[int, str], tuple[int, int, int]] = field(default_factory=dict)
     ends: dict[tuple[int, int], int] = field(default_factory=dict)
     windows: dict[int, int] = field(default_factory=dict)
+    shortening: dict[int, bytes] = field(default_factory=dict)
 
     def copy(self) -> Model:
         return Model(dict(self.rows), dict(self.ends), dict(self.windows))
@@ -47,6 +48,18 @@ class Model:
     def forget(self, now: int, limit: int) -> None:
         for _, topic, key in self.expired(now, limit):
             del self.rows[topic, key]
+
+    def shorten(self, now: int) -> None:
+        if not self.shortening:
+            return
+        topic = min(self.shortening)
+        start = self.shortening.pop(topic)
+        keys = sorted((key for of, key in self.rows if of == topic and digest(key) >= start), key=digest)
+        for key in keys[: LIMITS.step_rows]:
+            expires, partition, offset = self.rows[topic, key]
+            self.rows[topic, key] = (min(expires, now + self.windows[topic] * 1000), partition, offset)
+        if len(keys) > LIMITS.step_rows:
+            self.shortening[topic] = digest(keys[LIMITS.step_rows])
 
     def count(self, topic: int) -> int:
         return sum(1 for other, _ in self.rows if other == topic)
@@ -120,12 +133,15 @@ class MarksAgainstADictionary(RuleBasedStateMachine):
     @rule(limit=st.integers(0, 5))
     def expire(self, limit: int) -> None:
         result = self.replica.do(expire_marks(limit))
+        self.model.shorten(self.now)
         self.model.forget(self.now, min(limit, LIMITS.step_rows))
         assert result.more == bool(self.model.expired(self.now, 1))
 
     @rule(topic=st.sampled_from(sorted(TOPICS)), window=st.sampled_from(WINDOWS_MS))
     def change_window(self, topic: int, window: int) -> None:
         self.replica.do(update(TOPICS[topic], idempotency_ttl_ms=window))
+        if window < self.model.windows[topic] and self.model.count(topic):
+            self.model.shortening[topic] = b""
         self.model.windows[topic] = window
 
     @rule()

@@ -12,7 +12,7 @@ from holdfast.records import encode_batch
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.settings import Maintenance
-from holdfast.storage import marks
+from holdfast.storage import marks, producers
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
 
@@ -51,6 +51,21 @@ async def test_old_records_are_trimmed_and_idle_producers_forgotten() -> None:
         assert await retention(engine, clock).clean() == 2
         topic = await served.topics.GetTopic(topics_pb2.GetTopicRequest(name="t"))
         assert topic.partition_info[0].start_offset == topic.partition_info[0].end_offset == 1
+
+
+async def test_one_run_forgets_many_idle_producers() -> None:
+    engine, clock = make_engine(), Clock()
+    async with Served(engine) as served:
+        await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=200))
+        batches = [bus_pb2.PartitionBatch(partition=n, batch=encode_batch([b"x"])) for n in range(200)]
+        for producer_id in range(1, 6):
+            await served.bus.Publish(
+                bus_pb2.PublishRequest(topic="t", batches=batches, producer_id=producer_id)
+            )
+        clock.us = engine.time_us + 101_000_000
+        await retention(engine, clock).clean()
+        with engine.store.read() as reader:
+            assert producers.count(reader) == 0
 
 
 async def test_what_groups_keep_of_a_deleted_topic_is_swept() -> None:
