@@ -190,7 +190,7 @@ def of_groups(
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in stuck]
     for group in late[:limit]:
         advice = (
-            "See whether more workers would help."
+            "See what its records wait for."
             if group.members
             else "It has no members. Start a worker, or delete the group if nobody needs it."
         )
