@@ -36,7 +36,7 @@ _MAX_CANCELS = 4096
 _RESERVED = re.compile(r"dead|bindings|exchange\..*")
 
 #: Both frameworks make many connection objects, which share one client. The client survives forks.
-_clients: dict[str, SyncClient] = {}
+_clients: dict[tuple[str | None, str], SyncClient] = {}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,7 +77,7 @@ class TaskQueues:
 
     def __init__(self, options: QueueOptions) -> None:
         self.options = options
-        self.bus = _shared_client(options)
+        self.bus = shared_client(options)
         self.dead_letter = f"{options.prefix}dead"
         self._next_check: dict[str, float] = {}
 
@@ -192,8 +192,15 @@ def valid_name(text: str) -> str:
     return f"{name[:100].replace('.', '_')}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
 
-def _shared_client(options: QueueOptions) -> SyncClient:
-    key = repr((options.address, sorted(options.client.items())))
+def close_default_clients() -> None:
+    """Close the shared clients whose address came from the environment, so that new ones read it again."""
+    for key in [key for key in _clients if key[0] is None]:
+        _clients.pop(key).close()
+
+
+def shared_client(options: QueueOptions) -> SyncClient:
+    """Return the process's client for these options."""
+    key = str(options.address) if options.address else None, repr(sorted(options.client.items()))
     if key not in _clients:
         # A lock could be held during a fork, so threads race here and the losers close their clients.
         client = connect_sync(options.address, **options.client)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from holdfast.client.blocking.client import SyncClient, connect_sync
+from holdfast.integrations.task_queues import close_default_clients
 from holdfast.testing.embedded import embedded_broker_sync
 
 
@@ -17,7 +18,9 @@ def holdfast_broker(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         for name in ("CONTEXT", "CA", "CERT", "KEY", "TOKEN", "TOKEN_FILE"):
             monkeypatch.delenv(f"HOLDFAST_{name}", raising=False)
         monkeypatch.setenv("HOLDFAST_ENDPOINTS", address)
+        close_default_clients()
         yield address
+        close_default_clients()
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import json
 import uuid
 from collections.abc import Callable
 from dataclasses import fields
-from functools import cached_property, partial
+from functools import partial
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -14,7 +14,7 @@ from django.db import connections
 from django.utils import timezone
 
 from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
-from holdfast.integrations.task_queues import QueueOptions, TaskQueues
+from holdfast.integrations.task_queues import QueueOptions, TaskQueues, shared_client
 
 #: Django makes a backend for each thread or request. Those with equal options share what they declared.
 _queues: dict[str, TaskQueues] = {}
@@ -35,11 +35,11 @@ class Backend(BaseTaskBackend):
         self._on_commit = options.pop("on_commit", True)
         self._queue_options = QueueOptions(**options)
 
-    @cached_property
+    @property
     def task_queues(self) -> TaskQueues:
         """Return the queues. Only this connects, so that a project can be imported without a broker."""
         key = repr(self.options)
-        if key not in _queues:
+        if key not in _queues or _queues[key].bus is not shared_client(self._queue_options):
             _queues[key] = TaskQueues(self._queue_options)
         return _queues[key]
 
