@@ -62,3 +62,22 @@ async def test_an_outage_with_one_record_opens_it_and_saves_attempts(ordering: s
         await bus.advance(900)
         # The trials come after 15, 30, 60, 120, 240 and 300 seconds.
         assert bus.attempts("g")[1:] == list(range(1, 17))
+
+
+@pytest.mark.parametrize("fair_by", [None, "key"])
+async def test_after_an_outage_the_trial_is_the_retry_that_failed_least(fair_by: str | None) -> None:
+    async with TestBus() as bus:
+        bus.create_topic("t", 1)
+        retry, handled = Retry(initial=10, maximum=10), []
+
+        @bus.subscriber("t", group="g", ordering="key", breaker=Breaker(2), retry=retry, fair_by=fair_by)
+        async def handle(record: Record) -> None:
+            if record.value == b"bad" or (record.value == b"victim" and record.attempt == 1):
+                raise ConnectionError
+            handled.append(record.value)
+
+        for number, value in enumerate([b"bad", b"good"] * 5 + [b"victim"] * 2):
+            await bus.publish("t", value, str(number))
+            await bus.advance(35 if number == 9 else 0)
+        await bus.advance(25)
+        assert handled.count(b"victim") == 2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from itertools import repeat, takewhile
 from typing import Protocol
@@ -189,6 +190,8 @@ class Selection:
             # A delivery has one part for each flow, so these flows have to wait for the next one.
             packed = {part[0] for part in self._fetched.whole} | {part.flow for part in self._fetched.sparse}
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
+            if share.has_paused and holder.credits == 1:
+                self._lease_trial(others)
             self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
             if holder.in_flight > before:
                 share.debt = 0.0  # First attempts save up no time while none of them waits.
@@ -198,6 +201,20 @@ class Selection:
         for flow in list(self._retries):
             self._pack(flow, [])
         return self._done()
+
+    def _lease_trial(self, flows: Sequence[Flow]) -> None:
+        """Lease the retry that has failed least: after an outage, the oldest ones are the bad records."""
+        # The ordinary search for retries follows, and reports these errors.
+        with suppress(NotLoadedError, DamagedRowError):
+            due = [
+                (row.attempts, -offset, flow)
+                for flow in filter(self._look_at, flows)
+                for offset in flow.retrying
+                if (row := flow.retrying.get(offset)) and flow.may_retry(offset, self._holder, self._stamp_us)
+            ]
+            if due:
+                _, negated, flow = min(due, key=lambda it: it[:2])
+                self._pick_one(flow, -negated)
 
     def _lease_retries(self, flows: Sequence[Flow], most: int, rivals: Sequence[Flow]) -> None:
         """Lease due retries, from the flows that have waited longest. For ``rivals``, see ``FairFlow``."""

@@ -191,6 +191,11 @@ class FairFlow(KeyedFlow):
         first = next((tenant.again[0] for tenant in self.due.turns if tenant.again), None)
         return super().retry_due_us(stamp_us) if first is None else min(self.due_us(first), stamp_us)
 
+    def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:
+        row = self.retrying.get(offset)
+        tenant = row and (tenant_of_queue(row.queue_id) or row.tenant)
+        return bool(tenant and self.limits.allows(tenant)) and super().may_retry(offset, holder, stamp_us)
+
     def pick_retry(
         self, find: Find, holder: Holder, lease: int, stamp_us: int, rivals: Sequence[Flow]
     ) -> tuple[int, Columns] | None:
@@ -222,7 +227,11 @@ class FairFlow(KeyedFlow):
             if offset in self.window or offset in self.leases.held:
                 goes = False  # settled, or handed out under another entry
             else:
-                goes = not is_retry if row is None else row.armed and row.is_due(stamp_us)
+                goes = (
+                    not is_retry
+                    if row is None
+                    else row.armed and row.state == State.WAITING and row.is_due(stamp_us)
+                )
             columns = find(offset) if goes else None
             del tenant.again[0]
             if columns is not None:

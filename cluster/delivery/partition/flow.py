@@ -51,6 +51,11 @@ class Flow(FlowRows):
         self.hand_out(offset, holder, lease)
         return offset, columns
 
+    def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:
+        """Tell whether a failed record may be handed out now, ahead of its turn."""
+        row = self.retrying.get(offset)
+        return row is not None and row.armed and row.state == State.WAITING and row.is_due(stamp_us)
+
     def _next_retry(self, holder: Holder, stamp_us: int) -> int | None:
         return self.retrying.next_due(stamp_us)
 

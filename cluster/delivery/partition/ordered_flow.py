@@ -156,6 +156,9 @@ class OrderedFlow(Flow):
     def retry_due_us(self, stamp_us: int) -> int:
         return self.due_us(self.retrying.next_from(self.cursor))
 
+    def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:
+        return offset == self._next_retry(holder, stamp_us)
+
     def _next_retry(self, holder: Holder, stamp_us: int) -> int | None:
         front = self.front(holder, stamp_us)
         return (
