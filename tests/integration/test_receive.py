@@ -93,7 +93,7 @@ async def test_what_fails_comes_again_and_others_wait_for_its_key(tmp_path: Path
 
 
 @pytest.mark.slow
-async def test_the_records_of_an_expired_answer_come_again_one_at_a_time(tmp_path):
+async def test_records_that_expired_twice_come_again_one_at_a_time(tmp_path):
     """Any of them may have killed the caller, and must not take the others with it."""
     async with single(tmp_path) as (_, client):
         for key in (b"a", b"b", b"c"):
@@ -103,6 +103,9 @@ async def test_the_records_of_an_expired_answer_come_again_one_at_a_time(tmp_pat
         )
         worker = Worker(client.channel, definition)
         assert len(await worker.receive()) == 3
+        while not (together := await worker.receive()):
+            pass
+        assert len(together) == 3
         answers = []
         while len(answers) < 3:
             if again := await worker.receive():
