@@ -11,7 +11,7 @@ import msgspec
 from holdfast.common.payload_types import needs_pydantic
 from holdfast.schemas import msgspec_types
 from holdfast.schemas.documents import constants, refused, subschemas, target, to_text
-from holdfast.schemas.scalars import COMPUTED, RULES, leave_unchecked
+from holdfast.schemas.scalars import COMPUTED, DECIMAL, RULES, leave_unchecked
 from holdfast.schemas.validator import OPTIONS
 
 #: This ``$comment`` tells a generated schema from one that release 0.5 generated, or that a person wrote.
@@ -45,6 +45,8 @@ def legacy_document_of(kind: Any) -> dict[str, Any]:
     """Return the rules that release 0.5 made of a type, for a comparison with what that release stored."""
     document = _generate(kind, legacy=True)
     for schema in subschemas(document):
+        if schema.get("pattern", "").startswith("^(?!^[-+.]*$)"):  # Brokers refuse pydantic's lookahead.
+            schema["pattern"] = DECIMAL
         fields = schema.get("properties", {})
         if tags := [name for name, field in fields.items() if isinstance(field, dict) and "const" in field]:
             schema["required"] = sorted({*schema.get("required", ()), *tags})

@@ -21,7 +21,6 @@ _MAX_NAMED = 5
 _VALUE_KEYWORD = re.compile(
     r"type|enum|required|format|pattern|(min|max)imum|(min|max|exclusive|multiple|unique|dependent)[A-Z]\w+"
 )
-_DECIMAL_PATTERNS = (DECIMAL, "^(?!^[-+.]*$)")
 
 
 class Plan(NamedTuple):
@@ -162,7 +161,7 @@ class Proposal:
 def _legacy_form(document: Any) -> Any:
     """Return the normal form without the rules that only some versions of the libraries generate."""
     for schema in subschemas(document):
-        if schema.get("pattern", "").startswith(_DECIMAL_PATTERNS):
+        if schema.get("pattern") == DECIMAL:
             del schema["pattern"]
         for keyword in ("propertyNames", "uniqueItems"):
             schema.pop(keyword, None)

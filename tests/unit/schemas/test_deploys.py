@@ -118,7 +118,9 @@ async def test_a_default_or_example_that_differs_at_each_start_uses_up_no_versio
 
 
 async def test_a_type_that_only_just_fitted_in_release_0_5_can_still_be_set(bus):
-    wide = create_model("Wide", __doc__="x" * 125_000, **{f"f{n}": (datetime, ...) for n in range(50)})
+    price = Field(json_schema_extra={"pattern": r"^(?!^[-+.]*$)\d+$"})  # pydantic 2.12 describes it so.
+    fields = {f"f{n}": (datetime, ...) for n in range(50)} | {"price": (Decimal, price)}
+    wide = create_model("Wide", __doc__="x" * 125_000, **fields)
     await bus.set_schema("t", legacy_document_of(wide))
     kept = await bus.set_schema("t", wide)
     assert kept.version == 1
