@@ -12,6 +12,10 @@ from holdfast.errors import InvalidArgumentError
 
 MAX_SCHEMA_BYTES = 128 << 10
 
+TYPE_NAMES = {
+    dict: "object", list: "array", str: "string", bool: "boolean",
+    int: "integer", float: "number", type(None): "null",
+}  # fmt: skip
 #: The subschemas of these keywords apply to the same value as their parent.
 IN_PLACE = frozenset(
     {"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentSchemas", "dependencies"}

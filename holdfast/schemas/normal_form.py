@@ -6,14 +6,13 @@ from copy import copy
 from itertools import combinations, starmap
 from typing import Any
 
-from holdfast.schemas.documents import DEFINITIONS, children, constants, resolve, to_text
+from holdfast.schemas.documents import DEFINITIONS, TYPE_NAMES, children, constants, resolve, to_text
 from holdfast.schemas.unions import are_disjoint
 
 _ANNOTATIONS = DEFINITIONS | {
     "title", "description", "default", "examples", "$comment", "discriminator",
     "deprecated", "readOnly", "writeOnly", "$id", "$anchor", "$schema",
 }  # fmt: skip
-_NAMES = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 
 class Rules(dict[str, Any]):
@@ -64,7 +63,7 @@ def _simplify(rules: Rules) -> None:
     if (values := constants(rules)) and not {"const", "enum"} <= rules.keys():
         rules.pop("const", None)
         rules["enum"] = sorted(values, key=to_text)
-        if all(_NAMES.get(type(each), "") == rules.get("type") for each in values):
+        if all(TYPE_NAMES.get(type(each), "") == rules.get("type") for each in values):
             del rules["type"]
     if required := rules.pop("required", None):
         rules["required"] = sorted(required)

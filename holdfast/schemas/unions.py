@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from holdfast.schemas.documents import DEFINITIONS, children, constants, resolve, target
+from holdfast.schemas.documents import DEFINITIONS, TYPE_NAMES, children, constants, resolve, target
 
 #: An error about this constant means that a value suits none of some members that no tag tells apart.
 NO_MEMBER = "\0no member"
-_TYPES = {
-    dict: "object", list: "array", str: "string", bool: "boolean",
-    int: "number", float: "number", type(None): "null",
-}  # fmt: skip
+_TYPES = TYPE_NAMES | {int: "number"}
 
 
 def types_of(schema: Any, document: Any = None) -> set[str]:

@@ -74,12 +74,9 @@ class Proposal:
         conflict, warnings = self._verdict(versions)
         new_values = [each for each in self._compare(latest, reverse=True) if each.breaks]
         if same is None:
-            if new_values:
-                warnings.insert(
-                    0,
-                    f"readers of version {latest.version} may fail on new records "
-                    f"(at {_named(each.path for each in new_values)}); deploy consumers before producers",
-                )
+            if paths := _broken_paths(new_values):
+                risk = f"readers of version {latest.version} may fail on new records (at {paths})"
+                warnings.insert(0, f"{risk}; deploy consumers before producers")
             return Plan(self.text, warnings, conflict)
         earlier = f"this is version {same.version}, and the newer version {latest.version}"
         if refuses := bool(new_values) and not latest.warn_only:
@@ -126,9 +123,9 @@ class Proposal:
                 break
         if not conflict and self._is_legacy(latest := versions[0]):
             stored = normal_form(parse(latest.document))
-            if paths := _named(each.path for each in compare(self._rules, stored) if each.breaks):
+            if paths := _broken_paths(compare(self._rules, stored)):
                 warnings.append(f"version {latest.version} checked {paths} less strictly; run check_schema")
-            if paths := _named(each.path for each in compare(stored, self._rules) if each.breaks):
+            if paths := _broken_paths(compare(stored, self._rules)):
                 warnings.append(f"set_schema in clients of release 0.5 may now fail, because of {paths}")
         return conflict, warnings
 
@@ -166,6 +163,10 @@ def _legacy_form(document: Any) -> Any:
         for keyword in ("propertyNames", "uniqueItems"):
             schema.pop(keyword, None)
     return normal_form(document)
+
+
+def _broken_paths(found: Iterable[Difference]) -> str:
+    return _named(each.path for each in found if each.breaks)
 
 
 def _named(items: Iterable[object]) -> str:

@@ -12,7 +12,7 @@ import jsonschema_rs
 import msgspec
 
 from holdfast.cli.output.printing import note
-from holdfast.schemas.documents import subschemas
+from holdfast.schemas.documents import TYPE_NAMES, subschemas
 from holdfast.schemas.scalars import DECIMAL, DECIMAL_OR_NAN
 from holdfast.schemas.validator import OPTIONS
 
@@ -91,11 +91,10 @@ class CellTypes:
         allowed = (
             kind.options if kind.name == "enum" else [kind.expected_value] if kind.name == "const" else []
         )
-        names = {bool: "boolean", int: "integer", float: "number", type(None): "null"}
         return [
             each
             for each in allowed
-            for value in self._as_type(text, names.get(type(each), ""))
+            for value in self._as_type(text, TYPE_NAMES.get(type(each), ""))
             if each == (float(value) if isinstance(value, Decimal) else value)
         ]
 
