@@ -14,6 +14,9 @@ from holdfast.storage.port import Reader, Table, Writer
 # Fields of later releases follow after a zero byte, unless they are all 0.
 # From feature level 6 on, "d" + name -> what the deleted topics of this name held.
 _DELETED = struct.Struct(">QQ")
+#: Such rows are kept for this many unused names. One row holds the highest numbers of all older ones.
+_MAX_UNUSED_NAMES = 1000
+_FORGOTTEN = b"f"
 _ID = struct.Struct(">cI")
 _U32 = struct.Struct(">I")
 _ROW = struct.Struct(">IIqqq")
@@ -123,6 +126,9 @@ def write(w: Writer, row: TopicRow) -> None:
         raise StorageError(f"topic name {row.name!r} belongs to topic {_U32.unpack(holder)[0]}")
     if known is not None and known.name != row.name:
         raise StorageError(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
+    if known is None and (forgotten := w.get(Table.TOPICS, _FORGOTTEN)) and not any(deleted(w, row.name)):
+        # The name may be a forgotten one, and a needless warning is better than a silent gap.
+        w.put(Table.TOPICS, b"d" + row.name.encode(), forgotten)
     w.put(Table.TOPICS, by_name, _U32.pack(row.id))
     w.put(
         Table.TOPICS,
@@ -146,14 +152,21 @@ def remove(w: Writer, topic_id: int) -> bool:
 
 
 def deleted(r: Reader, name: str) -> tuple[int, int]:
-    """Return the log index at which this name last lost records, and how many it lost in all, or zeros."""
+    """Return the log index at which this name last lost records, and at most how many in all, or zeros."""
     value = r.get(Table.TOPICS, b"d" + name.encode())
     return (0, 0) if value is None else _DELETED.unpack(value)
 
 
 def note_deleted(w: Writer, name: str, index: int, records: int) -> None:
     """Remember that a topic with records was deleted, for readers of a later topic of this name."""
-    w.put(Table.TOPICS, b"d" + name.encode(), _DELETED.pack(index, deleted(w, name)[1] + records))
+    if records:
+        w.put(Table.TOPICS, b"d" + name.encode(), _DELETED.pack(index, deleted(w, name)[1] + records))
+    used = set(scan_names(w)) - {name}
+    unused = [(value, key) for key, value in w.scan(Table.TOPICS, b"d", b"e") if key[1:].decode() not in used]
+    for value, key in sorted(unused)[:-_MAX_UNUSED_NAMES]:
+        before = _DELETED.unpack(w.get(Table.TOPICS, _FORGOTTEN) or value)
+        w.put(Table.TOPICS, _FORGOTTEN, _DELETED.pack(*map(max, before, _DELETED.unpack(value))))
+        w.delete(Table.TOPICS, key)
 
 
 def _pack_later(row: TopicRow) -> bytes:

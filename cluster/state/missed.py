@@ -98,7 +98,8 @@ def note_deletion(context: EntryContext, topic: TopicRow) -> None:
         cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
     if context.level >= DELETED_NAMES.level:
         records = sum(state.next_offset for _, _, state in partitions.scan_states(context.w, topic.id))
-        if records:
+        # An empty topic may have inherited a row, which must count towards the limit of these rows.
+        if records or any(topics.deleted(context.w, topic.name)):
             topics.note_deleted(context.w, topic.name, context.index, records)
 
 

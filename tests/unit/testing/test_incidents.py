@@ -8,6 +8,8 @@ import holdfast
 from holdfast import Breaker, GroupDefinition, Retry
 from holdfast.operations.checkup import check_up
 from holdfast.operations.disks import of_slow_leader
+from holdfast.storage import topics as topic_rows
+from holdfast.storage.port import Table
 from holdfast.testing import TestBus
 
 
@@ -149,3 +151,27 @@ async def test_old_bad_records_do_not_hide_the_error_of_an_outage(world):
         await bus.publish_many("orders", orders)
         await test.advance(2)
     assert (await bus.diagnose_group("ledger")).error == "ConnectionError"
+
+
+async def test_deleted_names_are_bounded_and_a_forgotten_one_still_warns(world, monkeypatch, caplog):
+    _, bus = world
+    kept, remove = [], topic_rows.remove
+
+    def count_and_remove(writer, topic_id):
+        kept.append(len(list(writer.scan_keys(Table.TOPICS, b"d", b"e"))))
+        return remove(writer, topic_id)
+
+    monkeypatch.setattr(topic_rows, "remove", count_and_remove)
+    monkeypatch.setattr(topic_rows, "_MAX_UNUSED_NAMES", 2)
+    before = await bus.cut()
+    for number, records in enumerate([3, 1, 1, 1, 0, 0, 0]):
+        await bus.create_topic(f"job{number}")
+        for _ in range(records):
+            await bus.publish(f"job{number}", b"1")
+        await bus.delete_topic(f"job{number}")
+    assert max(kept) == 3, "two unused names, and the topic that is about to be deleted"
+    after = await bus.cut()
+    await bus.create_topic("job0")
+    for topic, cut, warns in [("orders", before, False), ("job0", after, False), ("job0", before, True)]:
+        assert [record async for record in bus.replay(topic, start=cut)] == []
+        assert ("up to 3 records" in caplog.text) == warns
