@@ -2,10 +2,13 @@
 
 import asyncio
 import json
+from dataclasses import replace
 
 import pytest
 
-from holdfast import GroupDefinition, Nack, Retry, connect
+from holdfast import Client, GroupDefinition, Nack, Retry, connect
+from holdfast.cli.commands.group import describe
+from holdfast.client.calls.topic_requests import to_cluster_info
 from holdfast.operations.checkup import check_up
 from tests.waiting import eventually
 
@@ -69,3 +72,22 @@ async def test_leaders_and_followers_report_how_long_they_flush(tmp_path):
             return [it.info and it.info.flush_seconds for it in (await bus.cluster_health()).brokers]
 
         await eventually(flushes, all)
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("gives the command no certificate")
+async def test_describing_a_group_begins_with_a_slow_leader(tmp_path, monkeypatch, capsys):
+    def with_slow_leader(status):
+        info = to_cluster_info(status)
+        return replace(info, flush_seconds=0.25 if info.node_id == info.leader_id else 0.002)
+
+    monkeypatch.setattr(f"{Client.cluster_health.__module__}.to_cluster_info", with_slow_leader)
+    async with three(tmp_path) as (brokers, _), connect(brokers[0].client_address) as bus:
+        await bus.create_topic("orders")
+        await bus.create_group("ledger", GroupDefinition(topics=["orders"]))
+        await asyncio.to_thread(describe, "ledger", brokers[0].client_address, 30)
+        assert "has a slow disk" in capsys.readouterr().out.splitlines()[0]
+        await asyncio.to_thread(describe, "ledger", brokers[0].client_address, 30, as_json=True)
+        printed = capsys.readouterr()
+        assert json.loads(printed.out)["name"] == "ledger"
+        assert "holdfast cluster lead" in printed.err

@@ -224,10 +224,16 @@ def describe(
     """
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import show
-    from holdfast.errors import FailedPreconditionError, PermissionDeniedError
+    from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnavailableError
+    from holdfast.operations.disks import of_slow_leader
 
     async def ask(bus: Any) -> tuple[GroupInfo, GroupDiagnosis | None]:
         group = await bus.group(name, timeout=timeout)
+        try:
+            for slow in of_slow_leader(await bus.cluster_health()):
+                (note if as_json else say)(f"{slow.title}. {slow.advice} Run: {slow.command}")
+        except (PermissionDeniedError, UnavailableError) as error:
+            note(f"the leader's disk was not checked: {error.message}")
         try:
             return group, await bus.diagnose_group(name, timeout=timeout)
         except (FailedPreconditionError, PermissionDeniedError):
