@@ -117,7 +117,8 @@ def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGrou
             (-row.first_failed_us, row.errors[-1][1]) for row in rows.values() if row and row.errors
         )
         errors = Counter(text.partition(":")[0] for _, text in newest[:_SAMPLES])
-        found.error = errors.most_common(1)[0][0][:_SHOWN] if errors else ""
+        usual = [text for text, count in errors.items() if 2 * count > errors.total()]
+        found.error = " or ".join(text[:_SHOWN] for text in usual or sorted(errors))
         found.bottleneck, found.failing_share = groups_pb2.BOTTLENECK_FAILING, len(places) / len(calls)
     if resting and found.waiting:
         found.bottleneck = groups_pb2.BOTTLENECK_RESTING

@@ -55,6 +55,7 @@ class GroupDiagnosis:
         place: topic, partition and offset. For "partitions", it is the partition with the largest lag.
         failing_share: the share of the latest calls that failed, if failures hold the group up; otherwise 0.
         error: the usual error of the records that began to fail last, up to its first colon, if it is known.
+            If no error prevails, it lists them, as in "KeyError or ValueError".
         paused_members: the members that have paused delivery, for example because their breaker is open.
     """
 

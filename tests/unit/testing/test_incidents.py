@@ -175,3 +175,15 @@ async def test_deleted_names_are_bounded_and_a_forgotten_one_still_warns(world, 
     for topic, cut, warns in [("orders", before, False), ("job0", after, False), ("job0", before, True)]:
         assert [record async for record in bus.replay(topic, start=cut)] == []
         assert ("up to 3 records" in caplog.text) == warns
+
+
+async def test_mixed_errors_are_not_reported_as_one(world):
+    test, bus = world
+
+    @test.subscriber("orders", group="ledger", ordering="none")
+    async def book(order: int) -> None:
+        raise ValueError if order % 2 else KeyError
+
+    await bus.publish_many("orders", list(range(6)))
+    await test.advance(2)
+    assert "fails with KeyError or ValueError;" in (await bus.diagnose_group("ledger")).in_words()
