@@ -103,6 +103,8 @@ class Shop(RuleBasedStateMachine):
         #: Each cut, with the model's index and the virtual time at which it was taken.
         self._cuts = []
         self._expired = set()
+        #: The model's index at the last deletion of each topic.
+        self._deleted_at = {}
         self._worker, self._tables = AsyncExitStack(), AsyncExitStack()
 
     @step(
@@ -232,6 +234,7 @@ class Shop(RuleBasedStateMachine):
         await self.bus.delete_topic(topic)
         await self._create(topic)
         self.model.recreate(topic)
+        self._deleted_at[topic] = self.model.index
         await self._open_table()
         await self._publish(topic, records)
 
@@ -445,7 +448,10 @@ class Shop(RuleBasedStateMachine):
     def _check_report(self, reported, topics, window):
         if reported:
             assert window.start is not None, "a loss is reported without a start"
-            assert self._expired.intersection(topics), "a loss is reported, but nothing has expired"
+            deleted = {
+                name for name, at in self._deleted_at.items() if window.by == "index" and window.start <= at
+            }
+            assert (self._expired | deleted).intersection(topics), "a loss is reported, but nothing is lost"
         else:
             assert not self.model.lacks(topics, window), "a loss is not reported"
 
