@@ -83,6 +83,8 @@ class ResolvingCalls(Calls):
     ) -> list[Resolved]:
         """Act on many items of ``retries`` in steps, and skip settled ones. An error keeps earlier steps."""
         resolution = "RESOLUTION_" + action.upper().replace("-", "_")
+        if resolution not in groups_pb2.Resolution.DESCRIPTOR.values_by_name:
+            raise InvalidArgumentError(f"action is 'retry', 'dead-letter' or 'discard', not {action!r}")
         places, done = sorted({(it.topic, it.partition, it.offset) for it in records}), list[Resolved]()
         while places:
             first = places.pop(0)

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
-from holdfast.cluster.delivery.dead_letters.whereabouts import Place, is_settled, read_record
+from holdfast.cluster.delivery.dead_letters.record_format import column
+from holdfast.cluster.delivery.dead_letters.whereabouts import Place, is_settled
 from holdfast.cluster.delivery.events import RecordsDied
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.settling.pending import Charge
@@ -31,7 +32,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.find_record import holding_member
 from holdfast.rpc.services.groups.retries import find_place, stored_group
-from holdfast.storage import flow_keys, flows, groups, retries, topics
+from holdfast.storage import flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 from holdfast.text.places import format_place
@@ -53,6 +54,8 @@ class _Plan:
 
     op: log_pb2.SettleOp
     member: str
+    #: The records of one operation share their decoded batch.
+    cache: BatchCache
     batches: tuple[bytes, ...] = ()
     died: RecordsDied | None = None
 
@@ -79,7 +82,9 @@ class ResolveRecordService(Service):
             raise invalid("resolution", "choose to retry, dead-letter or discard the record")
         left = self._node.countdown(timeout)
         await self._bridge.barrier(timeout)
-        plan = await self._bridge.read_repaired(lambda: self._plan(request, request.place.offset), left())
+        plan = await self._bridge.read_repaired(
+            lambda: self._plan(request, request.place.offset, BatchCache(0)), left()
+        )
         more = self._extend(plan, request)
         del request.more_offsets[len(more) :]  # The audit trail names only the records that are acted on.
         try:
@@ -101,7 +106,7 @@ class ResolveRecordService(Service):
             if offset <= last:
                 raise invalid("more_offsets", "the offsets must ascend")
             try:
-                other = self._plan(request, offset)
+                other = self._plan(request, offset, plan.cache)
             except HoldfastError:
                 break  # The caller gets this error when it names the record first.
             batches = plan.batches + other.batches
@@ -114,7 +119,7 @@ class ResolveRecordService(Service):
             more.append(other)
         return more
 
-    def _plan(self, request: groups_pb2.ResolveRecordRequest, offset: int) -> _Plan:
+    def _plan(self, request: groups_pb2.ResolveRecordRequest, offset: int, cache: BatchCache) -> _Plan:
         with self._store.read() as reader:
             group = stored_group(reader, request.group, request.replay)
             topic_id, partition, _ = find_place(reader, request.place)
@@ -124,7 +129,7 @@ class ResolveRecordService(Service):
             member = holding_member(self._node, group, (topic_id, partition), offset)
             row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), offset)
             self._check_stuck(reader, request, group, place, row)
-            plan = _Plan(log_pb2.SettleOp(group=group, by_operator=True), member)
+            plan = _Plan(log_pb2.SettleOp(group=group, by_operator=True), member, cache)
             fence = flows.read(reader, group, topic_id, partition).fence
             flow = plan.op.flows.add(topic_id=topic_id, partition=partition, fence=fence, base=offset)
             if request.resolution == groups_pb2.RESOLUTION_DISCARD:
@@ -176,10 +181,14 @@ class ResolveRecordService(Service):
         if row is not None and row.errors:
             charge.error, charge.traceback = f"{_GIVEN_UP} after: {row.errors[-1][1]}", row.traceback
         attempts = (0 if row is None else row.attempts) + bool(plan.member)
-        letter, stored = None, read_record(reader, place)
+        letter, record = None, None
+        index = partitions.index_at(reader, *charge.key, place.offset)
+        if index is not None and not index.is_removed(place.offset):
+            columns = plan.cache.at(reader, *charge.key, place.offset)
+            record = column(columns.batch, place.offset - columns.base)
         # The tombstone of an erase holds the erased key, which must not be copied.
-        if stored is not None and not is_from_erase(stored.record.value, stored.record.headers):
-            letter = DeadLetterMaker(BatchCache(0)).make(
+        if record is not None and not is_from_erase(record.value, record.headers):
+            letter = DeadLetterMaker(plan.cache).make(
                 reader, op.group, definition, place.topic.name, charge, attempts, self._bridge.stamp_us()
             )
         if letter is None:

@@ -1,11 +1,14 @@
 """During an incident, diagnoses, findings and warnings name the cause."""
 
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
 import holdfast
 from holdfast import Breaker, GroupDefinition, Retry
+from holdfast.cluster.delivery.log import batch_cache
+from holdfast.errors import InvalidArgumentError
 from holdfast.operations.checkup import check_up
 from holdfast.operations.disks import of_slow_leader
 from holdfast.storage import topics as topic_rows
@@ -187,3 +190,20 @@ async def test_mixed_errors_are_not_reported_as_one(world):
     await bus.publish_many("orders", list(range(6)))
     await test.advance(2)
     assert "fails with KeyError or ValueError;" in (await bus.diagnose_group("ledger")).in_words()
+
+
+async def test_dead_letters_of_one_batch_decode_it_once(world):
+    test, bus = world
+
+    @test.subscriber("orders", group="ledger", ordering="none", retry=Retry(attempts=9), dead_letter="dead")
+    async def book(order: int) -> None:
+        raise KeyError
+
+    await bus.publish_many("orders", list(range(40)))
+    await test.settle()
+    waiting = await bus.retries("ledger")
+    with pytest.raises(InvalidArgumentError, match="'discard', not 'delete'"):
+        await bus.resolve_records("ledger", waiting, "delete")
+    with patch.object(batch_cache, "decode_batch", wraps=batch_cache.decode_batch) as decode:
+        assert len(await bus.resolve_records("ledger", waiting, "dead-letter")) == 40
+    assert 0 < decode.call_count < 10
