@@ -2,6 +2,9 @@
 
 The leader may have changed, or the record may be with somebody else by now. It was handled all the same:
 it is settled, unless the group was sent back, or its partition has moved. Then it is to be handled anew.
+
+Before a planned change of leader, a lease of Receive is *stored*: its record is parked with a note that names
+the lease. While it stays parked, the holder can also nack and extend it, whoever owns the partition.
 """
 
 from __future__ import annotations
@@ -10,13 +13,24 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.settle_handler import NACK_CAUSES
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.settling.pending import Receipt
+from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
-from holdfast.errors import FencedError, HoldfastError, NotDeliveredError, UnknownTopicError
-from holdfast.storage import partitions
+from holdfast.errors import (
+    FencedError,
+    HoldfastError,
+    LeaseExpiredError,
+    NotDeliveredError,
+    UnknownTopicError,
+)
+from holdfast.storage import partitions, retries
+from holdfast.storage.flow_keys import flow_key
 from holdfast.storage.port import Reader
+from holdfast.v1 import bus_pb2, log_pb2
+
+_CAUSES = NACK_CAUSES | {bus_pb2.NACK_KIND_RELEASE: log_pb2.RETRY_CAUSE_LET_GO}
 
 
 class Handled(NamedTuple):
@@ -25,12 +39,19 @@ class Handled(NamedTuple):
     Attributes:
         fence: of the partition, when the record was handed out.
         created_us: when the group was made.
+        note: the error text with which its lease would have been stored.
+        kind: the kind of a nack, or None for an ack. An extension parks the record again.
     """
 
     key: PartitionKey
     offset: int
     fence: int
     created_us: int
+    note: str = ""
+    kind: int | None = None
+    delay_ms: int | None = None
+    error: str = ""
+    is_extension: bool = False
 
 
 def settle_late(
@@ -49,12 +70,19 @@ def settle_late(
     refused: list[tuple[Handled, HoldfastError]] = []
     with state.context.read() as reader:
         for record in handled:
-            error = _why_not(state, reader, record)
+            stored_us = _stored_at(state, reader, record)
+            error = None if stored_us else _why_not(state, reader, record)
             if error is not None:
                 refused.append((record, error))
                 continue
             partition = state.partitions.by_key[record.key]
             flow, offset = partition.flow, record.offset
+            if record.kind is not None:
+                cause = _CAUSES.get(record.kind, log_pb2.RETRY_CAUSE_NACK)
+                queue_id, text = flow.recharge(offset).queue_id, retries.cut(record.error)
+                delay_ms = _extension_ms(state, record, stored_us) if record.is_extension else record.delay_ms
+                settling.charge(Charge(flow.key, offset, cause, queue_id, text, delay_ms, receipt), now)
+                continue
             flow.settle_late(offset)
             above = [(offset, offset + 1)] if offset >= flow.window.floor else []
             settling.settle(flow.key, above, now, receipt)
@@ -64,7 +92,26 @@ def settle_late(
     return refused
 
 
+def _extension_ms(state: GroupState, record: Handled, stored_us: int) -> int:
+    """Return how long an extension parks a record: as with a live lease, it also restarts the timeout."""
+    wanted = max(record.delay_ms or 0, state.definition.ack_timeout_ms)
+    longest, age = state.definition.max_lease_ms, (state.context.stamp_us() - stored_us) // 1000
+    return max(0, min(wanted, longest - age)) if longest else wanted
+
+
+def _stored_at(state: GroupState, reader: Reader, record: Handled) -> int:
+    """Return the log time at which a lease was stored, or 0 if it was not stored or has ended."""
+    partition = state.partitions.get(record.key)
+    retry = None if partition is None else partition.flow.retrying.get(record.offset)
+    if retry is None or retry.charged or retry.state != retries.State.PARKED:
+        return 0
+    row = retries.read(reader, flow_key(state.name, *record.key), record.offset)
+    return row.errors[-1][0] if row and row.errors and row.errors[-1][1] == record.note else 0
+
+
 def _why_not(state: GroupState, reader: Reader, record: Handled) -> HoldfastError | None:
+    if record.kind is not None:
+        return LeaseExpiredError("the lease of the record is over; it is delivered again")
     partition = state.partitions.get(record.key)
     if partition is None:
         return UnknownTopicError("the topic has been deleted, or the group no longer reads it")

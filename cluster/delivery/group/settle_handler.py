@@ -32,7 +32,7 @@ from holdfast.storage.retries import MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import bus_pb2, log_pb2
 
 #: What the log is told of a nack. A release is charged only when it has been one too many.
-_CAUSES: dict[int, log_pb2.RetryCause] = {
+NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
     bus_pb2.NACK_KIND_RETRY: log_pb2.RETRY_CAUSE_NACK,
     bus_pb2.NACK_KIND_PARK: log_pb2.RETRY_CAUSE_PARK,
     bus_pb2.NACK_KIND_REJECT: log_pb2.RETRY_CAUSE_REJECT,
@@ -212,7 +212,7 @@ class SettleHandler(NamedTuple):
     def _nack(self, nack: bus_pb2.Nack, receipt: Receipt) -> Iterable[bus_pb2.Refusal]:
         here = [(nack.offset, nack.offset + 1)]
         # Of a newer client's kinds one thing is known: the record is not done with.
-        kind = nack.kind if nack.kind in _CAUSES else bus_pb2.NACK_KIND_RETRY
+        kind = nack.kind if nack.kind in NACK_CAUSES else bus_pb2.NACK_KIND_RETRY
         if nack.offset < 0:
             raise _invalid("nacks.offset", "is negative")
         if nack.HasField("delay_ms") and nack.delay_ms > MAX_EXTENSION_MS:
@@ -234,7 +234,7 @@ class SettleHandler(NamedTuple):
             charge = Charge(
                 partition.key,
                 nack.offset,
-                _CAUSES[kind],
+                NACK_CAUSES[kind],
                 nacked.charge.queue_id,
                 _TOO_OFTEN if released else cut(nack.error),
                 nack.delay_ms if nack.HasField("delay_ms") and not released else None,

@@ -219,11 +219,11 @@ class FlowRows(ABC):
     def take_dying(self) -> list[Charged]:
         """Charge the records that have used all their attempts, and return them for dead-lettering."""
         dying, self._dying = self._dying, []
-        return [self._recharge(offset) for offset in dying if self.retrying.exhausted(offset)]
+        return [self.recharge(offset) for offset in dying if self.retrying.exhausted(offset)]
 
     def let_go(self, stamp_us: int) -> list[Charged]:
         """Charge the records whose parking time is over, and return them so that the log unparks them."""
-        return [self._recharge(offset) for offset in self.retrying.over_parks(stamp_us)]
+        return [self.recharge(offset) for offset in self.retrying.over_parks(stamp_us)]
 
     def spend(self, first: int, end: int) -> None:
         """Settle a run before it is sent, without a lease, for ``at_most_once``."""
@@ -335,7 +335,8 @@ class FlowRows(ABC):
         """Return the time to which a record's lease was extended, or 0."""
         return self._extended.get(offset, 0.0)
 
-    def _recharge(self, offset: int) -> Charged:
+    def recharge(self, offset: int) -> Charged:
+        """Make a record that nobody holds wait for a change of its retry row."""
         row = self.retrying.get(offset)
         queue_id = 0 if row is None else row.queue_id
         self.retrying.charge(offset, queue_id)

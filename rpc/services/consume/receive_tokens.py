@@ -43,7 +43,8 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def handled(self) -> Handled:
         """Return the record's identity for a late ack, which any leader understands."""
-        return Handled((self.topic_id, self.partition), self.offset, self.fence, self.created_us)
+        note = f"a caller of Receive held this during a change of leader (lease {self.session}.{self.lease})"
+        return Handled((self.topic_id, self.partition), self.offset, self.fence, self.created_us, note)
 
     def encode(self) -> str:
         """Write the token as text that every language can carry."""

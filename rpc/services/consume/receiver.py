@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -39,6 +40,17 @@ class Item(NamedTuple):
     def offsets(self) -> bus_pb2.OffsetRuns:
         token = self.token
         return bus_pb2.OffsetRuns(slot=token.slot, lease=token.lease, base=token.offset, runs=(0, 1))
+
+    @property
+    def handled(self) -> Handled:
+        """Return the item in the form that any leader understands."""
+        said, handled = self.said, self.token.handled
+        if isinstance(said, bus_pb2.Nack):
+            delay_ms = said.delay_ms if said.HasField("delay_ms") else None
+            return handled._replace(kind=said.kind, delay_ms=delay_ms, error=said.error)
+        if said is None:
+            return handled
+        return handled._replace(kind=bus_pb2.NACK_KIND_PARK, delay_ms=said.by_ms, is_extension=True)
 
 
 class Receiver:
@@ -167,7 +179,7 @@ class Receiver:
             if (partition := state.partitions.get(token.handled.key)) is not None:
                 left = max(timeout_at, partition.flow.extended_until(token.offset)) - self._loop.time()
                 park = bus_pb2.Nack(slot=token.slot, lease=token.lease, offset=token.offset)
-                park.kind, park.error = bus_pb2.NACK_KIND_PARK, "held by a caller during a change of leader"
+                park.kind, park.error = bus_pb2.NACK_KIND_PARK, token.handled.note
                 park.delay_ms = max(0, int(left * 1000))
                 items.append(Item(received.token, token, park))
         await self.settle(items)

@@ -189,6 +189,7 @@ class Receivers:
         Raises:
             HoldfastError: the outcome is not known, or the group cannot be joined.
         """
+        self._check_host()
         with self._call():
             by_session: dict[str, list[Item]] = {}
             refused: dict[str, HoldfastError] = {}
@@ -209,8 +210,8 @@ class Receivers:
                 else:
                     found = await receiver.settle(those)
                 for item, error in found:
-                    if item.said is None and isinstance(error, LeaseExpiredError):
-                        late[item.token.handled] = item.text
+                    if isinstance(error, LeaseExpiredError):
+                        late[item.handled] = item.text
                     else:
                         refused[item.text] = error
             return refused | (await self._settle_late(late) if late else {})

@@ -151,19 +151,37 @@ def test_a_following_replay_leaves_a_frozen_leader_soon_after_the_election(scene
 
 
 @pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_PARTITION])
-@pytest.mark.parametrize("then", ["ack", "extend", "silence"])
+@pytest.mark.parametrize("then", ["ack", "nack", "release", "extend", "silence"])
 def test_a_lease_of_receive_outlasts_a_planned_change_of_leader(scene, ordering, then):
     held = scene.receive(1, definition={"topics": ["t"], "ordering": ordering, "ack_timeout_ms": 20_000})
     token, attempt = held[0].token, held[0].record.attempts
-    if then == "extend":
-        assert scene.settle(extensions=[{"token": token, "by_ms": 30_000}]) == []
     scene.do(lambda bus: bus.transfer_leadership())
     assert not scene.receive(3)
     if then == "ack":
         assert scene.settle(acks=[each.token for each in held]) == []
         assert scene.receive(1)[0].record.offset == len(held)
         return
-    assert not scene.receive(25 if then == "extend" else 15)
+    if then == "extend":
+        assert scene.settle(extensions=[{"token": token, "by_ms": 22_000}]) == []
+        assert not scene.receive(21)
+    elif then == "silence":
+        assert not scene.receive(15)
+    else:
+        kind = bus_pb2.NACK_KIND_RETRY if then == "nack" else bus_pb2.NACK_KIND_RELEASE
+        assert scene.settle(nacks=[{"token": token, "kind": kind}]) == []
     again = scene.receive(3)[0].record
-    assert (again.offset, again.attempts) == (0, attempt)
+    assert (again.offset, again.attempts) == (0, attempt + (then == "nack"))
     assert scene.settle(nacks=[{"token": token}]) == ["LEASE_EXPIRED"]
+
+
+@pytest.mark.parametrize(
+    ("when", "by", "longest", "lasts"), [("before", 9, 0, 9), ("after", 1, 0, 5), ("after", 60, 8, 8)]
+)
+def test_an_extension_means_the_same_around_a_planned_change_of_leader(scene, when, by, longest, lasts):
+    definition = {"topics": ["t"], "ack_timeout_ms": 5_000, "max_lease_ms": longest * 1000}
+    extensions = [{"token": scene.receive(1, definition=definition)[0].token, "by_ms": by * 1000}]
+    assert scene.settle(extensions=extensions if when == "before" else []) == []
+    scene.do(lambda bus: bus.transfer_leadership())
+    assert scene.settle(extensions=extensions if when == "after" else []) == []
+    assert not scene.receive(lasts - 1)
+    assert scene.receive(2)[0].record.offset == 0
