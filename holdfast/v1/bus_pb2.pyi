@@ -644,18 +644,20 @@ class Welcome(_message.Message):
     def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ...) -> None: ...
 
 class Assignment(_message.Message):
-    __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics")
+    __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     MISSING_TOPICS_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_MS_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    MAX_LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     generation: int
     partitions: _containers.RepeatedCompositeFieldContainer[AssignedPartition]
     missing_topics: _containers.RepeatedScalarFieldContainer[str]
     heartbeat_ms: int
     compacted_topics: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ...) -> None: ...
+    max_lease_ms: int
+    def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ..., max_lease_ms: _Optional[int] = ...) -> None: ...
 
 class AssignedPartition(_message.Message):
     __slots__ = ("topic", "partition", "start_offset", "slot", "fence")

@@ -1,10 +1,13 @@
 """Today's clients work with brokers of release 0.3, and say so where those lack a feature."""
 
+import asyncio
+
 import pytest
 
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.client.consuming.lease_clock import LeaseClock
 from holdfast.client.publishing.reservations import Reservations
 from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import FailedPreconditionError
@@ -65,3 +68,34 @@ async def test_a_client_that_reserves_capacity_publishes_each_record_once(tmp_pa
             assert [ack.offset for ack in acks] == [1, 2, 3, 4, 5]
             assert not reservations.wanted
             assert [record.value async for record in bus.replay("t")] == values
+
+
+@pytest.mark.parametrize("level", [1, 3, 4, 5])
+async def test_a_paused_member_gets_its_leases_confirmed(tmp_path, monkeypatch, level):
+    """The member's clock jumps after each record, so that each record needs an answer of the broker."""
+    begun, start = [], LeaseClock.__init__
+    monkeypatch.setattr(
+        LeaseClock,
+        "__init__",
+        lambda clock, wall_us: start(clock, lambda: wall_us() + len(begun) * 20_000_000),
+    )
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.OF_LEVEL[level])
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus, asyncio.timeout(60):
+            await bus.create_topic("t", partitions=1)
+            await bus.publish_many("t", range(3), ["k"] * 3)
+            async with bus.subscribe("t", group="plain") as member:
+                records = aiter(member)
+                for _ in range(3):
+                    begun.append((await anext(records)).offset)
+
+            @bus.subscriber("t", group="g")
+            async def handle(number: int) -> None:
+                begun.append(number)
+                if number == 2:
+                    bus.stop()
+
+            if level > 1:
+                await bus.run(signals=False)
+    assert begun == [0, 1, 2] * (2 if level > 1 else 1)

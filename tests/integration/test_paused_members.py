@@ -8,6 +8,7 @@ import pytest
 
 import holdfast
 from holdfast.client.consuming.lease_clock import LeaseClock
+from holdfast.client.consuming.membership import Membership
 
 from .brokers import single
 
@@ -45,3 +46,21 @@ async def test_the_next_record_waits_for_the_leader_and_costs_no_attempt(tmp_pat
     async with single(tmp_path) as (broker, _):
         await asyncio.to_thread(work, str(broker.client_address))
     assert begun == [(offset, 1, True) for offset in range(3)]
+
+
+@pytest.mark.slow
+async def test_a_blocking_member_gives_an_overdue_record_back(tmp_path, monkeypatch):
+    overdue = [True]
+
+    def work(address):
+        with holdfast.connect_sync(address) as bus:
+            bus.publish_many("t", range(3), ["k"] * 3)
+            with bus.join("g", holdfast.GroupDefinition(topics="t", max_lease=600)) as member:
+                records = iter(member)
+                next(records).ack()
+                monkeypatch.setattr(Membership, "is_overdue", lambda *_: overdue and overdue.pop())
+                return [next(records) for _ in range(2)]
+
+    async with single(tmp_path) as (broker, _):
+        later = await asyncio.to_thread(work, str(broker.client_address))
+    assert ([(it.offset, it.attempt) for it in later], overdue) == ([(1, 1), (2, 1)], [])

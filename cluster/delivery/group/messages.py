@@ -55,6 +55,7 @@ def assignment(
     told = bus_pb2.Assignment(
         generation=generation, missing_topics=missing, heartbeat_ms=_heartbeat_ms(definition)
     )
+    told.max_lease_ms = definition.max_lease_ms
     for partition in partitions:
         flow = partition.flow
         told.partitions.add(

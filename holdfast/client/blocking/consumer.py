@@ -40,18 +40,24 @@ class SyncConsumer(ABC, Generic[_M]):
         return self._membership.readers.handle_of(self)
 
     def __iter__(self) -> Iterator[Record]:
-        consumer, may_begin = self._itself, self._membership.may_begin
+        consumer, member, may_begin = self._itself, self._membership, self._membership.may_begin
         try:
-            while may_begin() or consumer._run(consumer._membership.wait_for_leases()):
+            while may_begin() or consumer._run(member.wait_for_leases()):
                 record = consumer._fetched.next()
                 if record is not None:
+                    if member.max_lease_ms and member.is_overdue(record):
+                        consumer._run(consumer._release(record))
+                        continue
                     yield settled_through(record, consumer)
-                    if consumer._membership.auto_ack:
+                    if member.auto_ack:
                         consumer.ack(record)
                 elif not consumer._run(consumer._fetch()):
                     return
         finally:
             del self  # A notebook keeps the last traceback, which must not keep the handle alive.
+
+    async def _release(self, record: Record) -> None:
+        self._membership.release_overdue(record)
 
     async def _fetch(self) -> bool:
         """Buffer the next records for the iterating threads; return False when no more will come."""

@@ -21,7 +21,7 @@ def settled_through(record: Record, wrapper: Acknowledger) -> Record:
     """Return a copy of the same delivery whose outcomes go through a wrapper of its member."""
     source = record[SUBSCRIPTION_FIELD]
     return record._replace(
-        subscription=Delivery(wrapper, source.number) if type(source) is Delivery else wrapper
+        subscription=Delivery(wrapper, source.number, source.sent_us) if type(source) is Delivery else wrapper
     )
 
 

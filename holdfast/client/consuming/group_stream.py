@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import grpc
 
+from holdfast.client.consuming.lease_clock import AWAY_SECONDS, LeaseClock
 from holdfast.client.model.events import Disconnected, SubscriptionEvent
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
@@ -21,8 +22,6 @@ logger = logging.getLogger("holdfast.client.group_stream")
 #: Silence after which somebody else may have been elected.
 _SILENCE_SECONDS = 1.0
 
-#: A program that stood still for longer may have been taken for gone by the next leader: these wait for 1.5.
-_STILL_SECONDS = 1.4
 #: An idle member that stood still puts off the check of its leader for so many rounds of silence.
 _UNCHECKED_ROUNDS = 20
 #: Each join resets the backoff, so a lasting internal error needs its own pause. Leases outlast this one.
@@ -52,6 +51,7 @@ class GroupStream:
         self._timeout = timeout
         self._on_event = on_event
         self._loop = asyncio.get_running_loop()
+        self._lease_clock = LeaseClock(connection.effects.wall_us)
         self._heard = 0.0
         #: When the event loop was last known to turn, and the term of the leader that the stream leads to.
         self._turned = 0.0
@@ -131,6 +131,7 @@ class GroupStream:
                 error = failed.copy()  # which keeps no call alive
             if self._stream is not None:
                 began, give_up, has_joined = self._loop.time(), None, True
+                self._lease_clock.pulse(is_last=True)
             self._stream = None
             self._disconnected()
             try:
@@ -207,6 +208,8 @@ class GroupStream:
         while True:
             await asyncio.sleep(_SILENCE_SECONDS)
             now = self._loop.time()
+            if self._stream is not None:
+                self._lease_clock.pulse()
             self._check_readers(now)
             if self._stood_still(now) and self._is_idle() and unchecked < _UNCHECKED_ROUNDS:
                 # Nothing can go wrong before the next message, which is checked. Idle members of a machine
@@ -226,7 +229,7 @@ class GroupStream:
         The messages that waited meanwhile may be those of a leader that was replaced, and may give it
         partitions that others have: check the leader before taking them.
         """
-        return now - self._turned > _STILL_SECONDS
+        return now - self._turned > AWAY_SECONDS
 
     async def _check_leader(self, *, besides: str = "") -> None:
         """Check that no newer leader has been elected.

@@ -9,10 +9,15 @@ from collections.abc import Callable
 PROBE = 1 << 62
 #: Whatever the ack timeout is, a broker's keepalive ends the stream of a frozen process soon after this time.
 MAX_TRUST_SECONDS = 15.0
+#: A member that was away for longer may have been taken for gone, because leaders wait for 1.5 s.
+AWAY_SECONDS = 1.4
 
 
 class LeaseClock:
     """Counts from the sending of the last answered probe, because a buffered answer may be of any age.
+
+    A member that stands still, or has no stream, may miss an election or the end of its stream. It therefore
+    also needs a new answer after a gap in its pulses.
 
     Args:
         wall_us: the wall clock. A loop's clock stands still in a suspended machine, and in a turn of uvloop.
@@ -26,6 +31,8 @@ class LeaseClock:
         self.is_asking = False
         self._asked_us = self._confirmed_us = 0
         self._until_us = math.inf
+        self._present_until_us = self._last_gap_us = -math.inf
+        self._was_away = False
 
     def is_valid(self) -> bool:
         """Tell whether a record may be begun. Safe to call from any thread."""
@@ -35,16 +42,35 @@ class LeaseClock:
         """Tell whether the leader may have taken records back without ending the stream."""
         return self._wall_us() - self._confirmed_us >= self.timeout * 1e6
 
-    def ask(self) -> None:
+    def sent_us(self) -> int:
+        """Estimate when the leader sent a message that is read now, which may have waited in a buffer."""
+        return self._wall_us() if self.is_valid() else self._confirmed_us
+
+    def pulse(self, *, is_last: bool = False) -> None:
+        """Note that the member runs and has a stream, or with ``is_last`` that it had one until now."""
+        if (now := self._wall_us()) < self._present_until_us:
+            self._present_until_us = max(now + AWAY_SECONDS * 1e6, 0 if is_last else self._present_until_us)
+        self.set_timeout(self.timeout)
+
+    def ask(self, *, is_probe: bool) -> None:
         """Note that a probe, or a stream's first message, is about to be sent."""
-        self.is_asking, self._asked_us = True, self._wall_us()
+        self.is_asking = True
+        self._asked_us = now = self._wall_us()
+        if now >= self._present_until_us:
+            self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
+            if is_probe:
+                if now - self._last_gap_us < MAX_TRUST_SECONDS * 1e6:
+                    # A program that keeps blocking its loop would otherwise never get a fresh answer.
+                    self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
+                self._last_gap_us = now
 
     def confirm(self) -> None:
         """Note the leader's answer."""
-        self.is_asking, self._confirmed_us = False, self._asked_us
-        self.set_timeout(self.timeout)
+        self.is_asking, self._was_away, self._confirmed_us = False, False, self._asked_us
+        self.pulse()
 
     def set_timeout(self, seconds: float) -> None:
         """Adopt the group's ack timeout."""
         self.timeout = seconds
-        self._until_us = self._confirmed_us + min(seconds, MAX_TRUST_SECONDS) * 1e6 if seconds else math.inf
+        trusted = 0 if self._was_away else self._confirmed_us + min(seconds, MAX_TRUST_SECONDS) * 1e6
+        self._until_us = min(trusted, self._present_until_us) if seconds else math.inf

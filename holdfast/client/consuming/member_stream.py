@@ -14,7 +14,7 @@ from holdfast.client.consuming.deliveries import Deliveries
 from holdfast.client.consuming.fetch_ahead import FetchAhead
 from holdfast.client.consuming.group_stream import GroupStream, Stream
 from holdfast.client.consuming.in_flight import InFlightRecords, Nack, Slot
-from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
+from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE
 from holdfast.client.consuming.reused_offsets import ReusedOffsets
 from holdfast.client.model.events import (
     AckRefused,
@@ -134,7 +134,8 @@ class MemberStream(GroupStream):
         self._heartbeat_s = 1.0
         self._said = self._last_heartbeat = 0.0
         self._is_joining = True
-        self._lease_clock = LeaseClock(connection.effects.wall_us)
+        #: The group's longest lease. With 0, no record is ever overdue.
+        self.max_lease_ms = 0
         self.may_begin = self._lease_clock.is_valid
         #: Names this connection in transactions; empty between connections.
         self.session = ""
@@ -231,7 +232,7 @@ class MemberStream(GroupStream):
         self._last_heartbeat = self._loop.time()
         if self._lease_clock.is_asking or not self._lease_clock.timeout:
             return bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat())
-        self._lease_clock.ask()
+        self._lease_clock.ask(is_probe=True)
         return bus_pb2.SubscribeRequest(settle=bus_pb2.Settle(number=PROBE, may_wait=True))
 
     async def _check_cluster(self, timeout: float) -> None:
@@ -258,7 +259,7 @@ class MemberStream(GroupStream):
         hello.credits = self._grant()
         self._paused_there = False
         self._is_joining, self._last_heartbeat = True, self._loop.time()
-        self._lease_clock.ask()
+        self._lease_clock.ask(is_probe=False)
         return bus_pb2.SubscribeRequest(start=hello)
 
     def _messages(self) -> Iterator[bus_pb2.SubscribeRequest]:
@@ -417,6 +418,9 @@ class MemberStream(GroupStream):
         self._handed.assign(assignment.partitions)
         self._tell_lost()
         self._lease_clock.set_timeout(self._lease_timeout())
+        if self.definition is not None and 0 < self._lease_clock.timeout < math.inf:
+            told = assignment if assignment.HasField("max_lease_ms") else self.definition
+            self.max_lease_ms = told.max_lease_ms
         if self._is_joining:
             self._is_joining = False
             self._renew_leases()
@@ -464,6 +468,7 @@ class MemberStream(GroupStream):
         if delivery.HasField("settled"):
             self._confirmed(delivery.settled)
         source = self._deliveries.begin(self._owner())
+        source.sent_us = self._lease_clock.sent_us()
         for stored in delivery.batches[:]:
             self._ahead.came(len(data := stored.batch))
             slot = self._handed.by_place.get((stored.topic, stored.partition))

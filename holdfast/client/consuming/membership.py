@@ -14,6 +14,7 @@ from holdfast.client.consuming.in_flight import Nack
 from holdfast.client.consuming.iterators import Chained
 from holdfast.client.consuming.member_stream import MemberStream
 from holdfast.client.consuming.readers import Readers
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.events import AckRefused, SubscriptionEvent
 from holdfast.client.model.handler_errors import MAX_DELAY
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count, check_least
@@ -177,7 +178,7 @@ class Membership(MemberStream):
     def _buffered_records(self) -> Iterator[Record]:
         queue, may_begin = self._queue, self.may_begin
         while queue and may_begin():
-            if self._limit is None and not self._handed.settled_before:
+            if self._limit is None and not (self._handed.settled_before or self.max_lease_ms):
                 # As ``take_one``, without two calls for each record.
                 slot, lease, delivered = front = queue[0]
                 records, offsets = delivered.records, delivered.offsets
@@ -223,7 +224,7 @@ class Membership(MemberStream):
 
     def _take_some(self, most: int) -> list[Record]:
         """Take up to ``most`` buffered records, all from one delivery."""
-        if self._queue and self._limit is None and self.may_begin():
+        if self._queue and self._limit is None and not self.max_lease_ms and self.may_begin():
             slot, lease, delivered = self._queue[0]
             end = min(self._at + most, len(delivered.offsets))
             if self._at < end and self._handed.begin_all(slot, delivered.offsets[self._at : end], lease):
@@ -249,12 +250,27 @@ class Membership(MemberStream):
             self._at = at + 1
             record = delivered.records[at]
             if begin(slot, record.offset, lease):
+                if self.max_lease_ms and self.is_overdue(record):
+                    self.release_overdue(record)
+                    continue
                 if self._limit is not None:
                     self._limit -= 1
                 if self._handed.settled_before:
                     self._soon()  # nothing will be said of it: there is room for another
                 return record
         return None
+
+    def is_overdue(self, record: Record) -> bool:
+        """Tell whether a record has been here for the group's longest lease. Safe to call from any thread."""
+        if not self.max_lease_ms or type(source := record[SUBSCRIPTION_FIELD]) is not Delivery:
+            return False
+        return self._connection.effects.wall_us() - source.sent_us >= self.max_lease_ms * 1000
+
+    def release_overdue(self, record: Record) -> None:
+        """Give an overdue record back, with a warning."""
+        if self._refusal_lines.allows(self._loop.time()):
+            logger.warning("group %s: gives back records that have waited here for max_lease", self.group)
+        self.release(record)
 
     async def wait_for_leases(self) -> bool:
         """Wait until ``may_begin`` is true; return False if the member is closed first."""

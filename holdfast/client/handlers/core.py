@@ -26,7 +26,7 @@ from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
-from holdfast.client.model.handler_errors import RetryLater
+from holdfast.client.model.handler_errors import LeaseUnconfirmed, RetryLater
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
 
@@ -76,6 +76,8 @@ class RunnerCore:
         self._live = self.beside = live
         #: The next batch could begin, but waits to be filled.
         self._lingers = False
+        #: No call begins until the runner clears this.
+        self.awaits_leases = False
         self._threaded = threaded
         self._capacity = options.capacity
         #: Settled before they came: what waits cannot be given back, and is handled.
@@ -222,7 +224,10 @@ class RunnerCore:
             self._running.pop(job, None)
             self._ending.pop(job, None)
             if error is not None and self.halves(job, error):
-                self._halve(job, out)
+                self._put_back(job, out, in_halves=True)
+            elif isinstance(error, LeaseUnconfirmed) and self._flow_control.flows:
+                # The records stay here, because brokers count many releases of a record as a failure.
+                self._put_back(job, out, in_halves=False)
             else:
                 verdict = self._verdicts.of(job, error, stopping=self._phase is not _Phase.RUNNING)
                 job.is_refused = isinstance(error, RetryLater) and not error.opens_breaker
@@ -395,7 +400,7 @@ class RunnerCore:
     def _may_begin(self) -> bool:
         if self._phase is not _Phase.RUNNING:
             return self._keeps and self._phase is _Phase.STOPPING
-        return self._flow_control.begins
+        return self._flow_control.begins and not self.awaits_leases
 
     def _admits(self) -> bool:
         """Tell whether a newly delivered record may be queued."""
@@ -409,8 +414,8 @@ class RunnerCore:
         """Tell whether a batch that raised ``error`` is retried in halves; never while delivery is paused."""
         return self._flow_control.flows and self._verdicts.unsure(job, error)
 
-    def _halve(self, job: Job, out: list[Decision]) -> None:
-        """Queue the remaining records of a failed batch again, in halves. No attempt is charged."""
+    def _put_back(self, job: Job, out: list[Decision], *, in_halves: bool) -> None:
+        """Queue the remaining records of a call again. No attempt is charged."""
         job.told = True
         self._working -= len(job.batch)
         stay = [each for each in job.batch if not (each.lost or each.leaving)]
@@ -420,7 +425,7 @@ class RunnerCore:
         for queue_id in dict.fromkeys([each.queue_id for each in gone]):
             if queue_id not in kept:
                 self._queues.free(queue_id)
-        most = (len(stay) + 1) // 2
+        most = (len(stay) + 1) // 2 if in_halves else job.most
         back = [Job(each.record, each.queue_id, most, each.since) for each in stay]
         for again, each in zip(back, stay, strict=True):
             again.skip, again.handler = each.skip, each.handler

@@ -48,6 +48,12 @@ class GroupConnection(Protocol):
     def may_begin(self) -> bool:
         """Tell whether the member can rely on its leases. Safe to call from any thread."""
 
+    async def wait_for_leases(self) -> bool:
+        """Wait until ``may_begin`` is true; return False if the member is closed first."""
+
+    def is_overdue(self, record: Record) -> bool:
+        """Tell whether a record has been here for the group's longest lease. Safe to call from any thread."""
+
     def ack(self, record: Record) -> Awaitable[None]:
         """Acknowledge a handled record."""
 

@@ -42,7 +42,7 @@ from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timer, Timers
 from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.model.events import ReplayOffered
-from holdfast.client.model.handler_errors import LeaseUnconfirmed, PayloadError
+from holdfast.client.model.handler_errors import LeaseOverdue, LeaseUnconfirmed, PayloadError
 from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import (
@@ -132,6 +132,7 @@ class Runner:
         self._timers: Timers = timers or self._loop
         self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy, unknown)
         self._lease_warnings = LogLimit(1)
+        self._lease_wait: asyncio.Task[None] | None = None
         self._calls = Calls(handler.name, self._timers)
         self._hooks = Hooks(
             handler.options.on_assigned,
@@ -215,7 +216,7 @@ class Runner:
             self._do(self._core.abort(self._timers.time()))
             if self._timer is not None:
                 self._timer.cancel()
-            tasks = [reader, *self._workers]
+            tasks = [reader, *self._workers, *filter(None, [self._lease_wait])]
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=_LAST_WAIT)
@@ -432,15 +433,17 @@ class Runner:
             return
         if error is not None and not isinstance(error, Exception | asyncio.CancelledError):
             self._fail(error)
+        if isinstance(error, LeaseUnconfirmed) and not (self._core.awaits_leases or self._closing):
+            self._core.awaits_leases = True
+            self._lease_wait = self._spawn(self._wait_for_leases())
         late, halved = job.told, error is not None and self._core.halves(job, error)
         decisions = self._core.ended(job, error, self._timers.time(), apart)
         if late:
             if not self._core.left:
                 self._failure_log.ended_late(job)
-        elif isinstance(error, LeaseUnconfirmed):
+        elif isinstance(error, LeaseUnconfirmed | LeaseOverdue):
             if self._lease_warnings.allows(self._timers.time()):
-                text = "%s: gives back the records from %s on, because their leases may have run out"
-                logger.warning(text, self.handler.name, job.place)
+                logger.warning("%s: %s %s", self.handler.name, job.place, error)
         elif error is not None and halved:
             self._failure_log.halved(job, error)
         else:
@@ -458,16 +461,30 @@ class Runner:
 
     # -- calls --------------------------------------------------------------------------
 
-    def _check_lease(self) -> None:
-        """Cancel a call before it begins if its lease may have run out, which gives its records back."""
-        if not self._connection.may_begin():
-            raise LeaseUnconfirmed
+    def _check_lease(self, job: Job) -> None:
+        """Cancel a call before it begins if the lease of one of its records may have run out."""
+        is_confirmed = self._connection.may_begin()
+        for each in job.batch if job.company else (job,):
+            if each.lost or not is_confirmed:
+                raise LeaseUnconfirmed("is not begun until the leader confirms its lease")
+            if self._connection.is_overdue(each.record):
+                raise LeaseOverdue("is given back, because it has waited here for the group's max_lease")
+
+    async def _wait_for_leases(self) -> None:
+        try:
+            if await self._connection.wait_for_leases():
+                self._core.awaits_leases = False
+                self._do(self._core.fill(self._timers.time()))
+                return
+        except HoldfastError as error:
+            self._fail(error)
+        self.stop()  # The reader does not notice the end while the queues are full.
 
     def _call_in_thread(self, job: Job) -> None:
         error: BaseException | None = None
         apart: Apart = {}
         try:
-            self._check_lease()
+            self._check_lease(job)
             with self._spans.around(job):
                 job.within = copy_context()
                 self._invoking[job.handler or self.handler].call_plain(job, apart)
@@ -500,7 +517,7 @@ class Runner:
         apart: Apart = {}
         self._at[job] = me
         try:
-            self._check_lease()
+            self._check_lease(job)
             if job.given_up:
                 raise asyncio.CancelledError
             with self._spans.around(job):

@@ -15,11 +15,12 @@ SUBSCRIPTION_FIELD: Final = 8
 class Delivery:
     """Holds a member and the number of one of its deliveries. It acts as the member if it is unpacked."""
 
-    __slots__ = ("_member", "number")
+    __slots__ = ("_member", "number", "sent_us")
 
-    def __init__(self, member: Any, number: int) -> None:
+    def __init__(self, member: Any, number: int, sent_us: int = 0) -> None:
         self._member = member
         self.number = number
+        self.sent_us = sent_us
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_member"), name)

@@ -68,6 +68,10 @@ class LeaseUnconfirmed(GivenBack):
     """Says that a call was not begun, because its record's lease may have run out."""
 
 
+class LeaseOverdue(GivenBack):
+    """Says that a call was not begun, because its record has waited for the group's longest lease."""
+
+
 class RecordTaken(GivenBack):
     """Reports a transaction that was refused because its record is settled or another member's."""
 

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
 from holdfast import GroupDefinition
+from holdfast.client.consuming.member_stream import MemberStream
+from holdfast.client.consuming.membership import Membership
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import InternalError, UnavailableError
 from holdfast.v1 import bus_pb2
@@ -117,10 +121,89 @@ def test_a_thawed_member_that_is_alone_goes_on_in_order(scene, style, ack_timeou
     assert begun == list(range(10))
 
 
-def test_an_election_does_not_pause_a_worker(scene):
+@pytest.mark.parametrize("style", ["handler", "iterate", "take"])
+@pytest.mark.parametrize("missed", ["election", "end of its stream"])
+def test_a_short_pause_is_enough_to_lose_records(scene, style, missed):
+    loop, begun = scene.member(style, "a", 60)
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    loop.stop_running()
+    if missed == "election":
+        scene.freeze(scene.sim.leader().node_id)
+    else:
+        scene.end_streams(UnavailableError("a proxy has restarted"))
+    _, others = scene.member(style, "b", 60)
+    assert scene.sim.run_until(lambda: 3 in others, 10)
+    loop.resume()
+    scene.sim.run_for(10)
+    assert not set(begun[2:]) & set(others)
+
+
+def test_a_worker_that_cannot_join_again_stops_before_others_get_its_records(scene, monkeypatch):
+    _, begun = scene.member("handler", "a", 60)
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    monkeypatch.setattr(MemberStream, "_check_cluster", lambda *_: asyncio.sleep(6))
+    scene.end_streams(UnavailableError("a proxy is down"))
+    scene.sim.run_for(5)
+    assert begun == [0, 1, 2]
+    assert scene.sim.run_until(lambda: 9 in begun, 15)
+
+
+def test_a_worker_whose_loop_is_always_blocked_goes_on_without_releases(scene, monkeypatch):
+    monkeypatch.setattr(Membership, "release", None)
+    loop, begun = scene.member("handler", "a", 60)
+    assert scene.sim.run_until(lambda: begun == [0, 1], 10)
+    for _ in range(40):
+        loop.stop_running()
+        scene.sim.run_for(1.5)
+        loop.resume()
+        turned = loop.create_task(asyncio.sleep(0))
+        assert scene.sim.run_until(turned.done, 1)
+    assert begun == list(range(10))
+
+
+@pytest.mark.parametrize("style", ["handler", "iterate", "take"])
+def test_a_member_begins_no_record_after_the_longest_lease(scene, style):
+    scene.do(lambda bus: bus.create_topic("u", partitions=1))
+    definition, held = GroupDefinition(topics="u", ordering="none"), []
+
+    async def handle(number: int) -> None:
+        broker = scene.front.processes[scene.sim.leader().node_id]
+        (partition,) = broker.services.node.groups.current.live.groups["g"].state.partitions
+        held.append(partition.flow.leases.at(number) is not None)
+        await asyncio.sleep(2)
+
+    async def story(bus):
+        if style == "handler":
+            bus.subscriber("u", group="g", ordering="none", concurrency=1, prefetch=10)(handle)
+            await bus.run(signals=False)
+        member = bus.join("g", definition, max_in_flight=10)
+        records = aiter(member)
+        while True:
+            record = (await member.take(1))[0] if style == "take" else await anext(records)
+            await handle(record.offset)
+            record.ack()
+
+    scene.spawn(story, scene.program())
+    scene.sim.run_for(1)
+    scene.do(lambda bus: bus.put_group("g", replace(definition, max_lease=5)))
+    scene.do(lambda bus: bus.publish_many("u", range(10)))
+    scene.sim.run_for(1)
+    # Otherwise the member would learn of its loss from the next delivery of the same records.
+    with patch.object(MemberStream, "_take"), patch.object(MemberStream, "_grant", return_value=0):
+        scene.sim.run_for(10)
+    assert held == [True] * 3
+
+
+@pytest.mark.parametrize("fault", ["frozen", "killed"])
+def test_an_election_does_not_pause_a_worker(scene, fault):
     _, begun = scene.member("handler", "a")
     assert scene.sim.run_until(lambda: begun == [0, 1], 10)
-    scene.freeze(scene.sim.leader().node_id)
+    leader = scene.sim.leader()
+    if fault == "frozen":
+        scene.freeze(leader.node_id)
+    else:
+        scene.sim.crash(leader.node_id)
+        scene.front.crashed(leader)
     scene.sim.run_for(8.05)
     assert begun == list(range(10))
 

@@ -89,6 +89,12 @@ class FakeConnection:
         assert len({offset for offset, _, _ in self.told}) == len(self.told), self.told
         return {offset: what for offset, what, _ in self.told}
 
+    async def wait_for_leases(self) -> bool:
+        return True
+
+    def is_overdue(self, record: Record) -> bool:
+        return False
+
     def may_begin(self) -> bool:
         return True
 

@@ -270,21 +270,36 @@ async def test_a_commit_that_fails(
 
 async def test_a_record_that_was_taken_away(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    gate = asyncio.Event()
+    begun, gate = asyncio.Event(), asyncio.Event()
 
     async def handle(record: Record) -> None:
+        begun.set()
         await gate.wait()
         raise ValueError("x")
 
     connection = FakeConnection([record(5)])
     runner = await start(decorate(handle), connection)
-    await eventually(lambda: runner.busy, interval=0)
+    await begun.wait()
     runner.lost("orders", 0, 5)
     gate.set()
     await eventually(lambda: said(caplog), interval=0)
     assert said(caplog) == [
         "INFO orders[0]@5 was taken away meanwhile: what became of it here does not count"
     ]
+
+
+async def test_a_record_that_is_taken_away_just_before_its_call_is_not_begun(start: Run) -> None:
+    begun = []
+
+    async def handle(record: Record) -> None:
+        begun.append(record.offset)
+
+    connection = FakeConnection([record(5), record(6)])
+    runner = await start(decorate(handle), connection)
+    await eventually(lambda: runner.busy, interval=0)
+    runner.lost("orders", 0, 5)
+    await connection.until(1)
+    assert begun == [6]
 
 
 async def test_a_batch_of_which_one_was_taken_away(start: Run, caplog: pytest.LogCaptureFixture) -> None:
