@@ -157,6 +157,13 @@ groups:
         annotations:
           summary: 'Delayed or scheduled records of topic {{ $labels.topic }} are {{ $value | humanizeDuration }} late'
 
+      - alert: HoldfastDelayedNearlyFull
+        expr: sum(max by (topic) (holdfast_timers_waiting)) > 800000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cluster holds {{ $value }} delayed records; its limit is 1,000,000'
+
       - alert: HoldfastLimitNearlyReached
         expr: max by (limit) (holdfast_limit_used) >= 0.8
         for: 5m

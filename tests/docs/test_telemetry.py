@@ -63,6 +63,8 @@ QUIET = {
     'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0x480",
     'holdfast_group_skipped_total{group="f",reason="filtered"}': "0+10x480",
     'holdfast_limit_used{limit="topics"}': "0.79x480",
+    'holdfast_timers_waiting{topic="t"}': "500000x480",
+    'holdfast_timers_waiting{topic="u"}': "1x480",
     'holdfast_timers_overdue_seconds{topic="t"}': "0.1x480",
     'holdfast_open_files{instance="n1"}': "100x480",
     'holdfast_open_files_limit{instance="n1"}': "65536x480",
@@ -104,6 +106,10 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "timers wait for their topic": (
         {'holdfast_timers_overdue_seconds{topic="t"}': "0x460 15+15x19"},
         {"HoldfastTimersOverdue"},
+    ),
+    "two topics together hold nearly all delayed records": (
+        {'holdfast_timers_waiting{topic="u"}': "400000x480"},
+        {"HoldfastDelayedNearlyFull"},
     ),
     "a table is nearly full": (
         {'holdfast_limit_used{limit="topics"}': "0.8x480"},
