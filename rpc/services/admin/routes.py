@@ -57,7 +57,7 @@ class RouteService(Service):
             FailedPreconditionError: the cluster's feature level is too low.
         """
         needs = list(to_define(request.definition))
-        if await self._policy.may_only_repeat(needs, Need(None, "topic", request.definition.target)):
+        if await self._node.may_only_repeat(needs, Need(None, "topic", request.definition.target)):
             old = await self._find(request.name, timeout)
             if old is not None and old.definition == check_definition(request.definition):
                 return pb.SetRouteResponse(route=self._describe_one(request.name), existed=True)

@@ -42,7 +42,7 @@ class SchemaService(Service):
             FailedPreconditionError: a schedule violates it, or another caller has changed the schema.
         """
         needs = [Need("manage", "topic", request.topic)]
-        if await self._policy.may_only_repeat(needs, Need(None, "topic", request.topic)):
+        if await self._node.may_only_repeat(needs, Need(None, "topic", request.topic)):
             info = self._info(await self._find(request.topic, timeout))
             has_mode = info.revision and info.schema.warn_only == request.warn_only
             if has_mode and info.schema.document == request.document:

@@ -88,7 +88,7 @@ class TimerService(Service):
         asked = request.schedule
         needs = [Need("manage", "topic", asked.topic)]
         # The answer tells whether the record is the same, so the caller must be allowed to read the record.
-        only_repeats = await self._policy.may_only_repeat(needs, Need("consume", "topic", asked.topic))
+        only_repeats = await self._node.may_only_repeat(needs, Need("consume", "topic", asked.topic))
         refuse_audit_topic(asked.topic)
         name = check_name(asked.name, what="schedule", field="name")
         # Field by field, because this level must not store what a later release adds.

@@ -53,7 +53,7 @@ class TopicsService(Service):
             LimitExceededError: as many topics as there may be.
         """
         needs = [Need("manage", "topic", request.name)]
-        if await self._policy.may_only_repeat(needs, Need(None, "topic", request.name)):
+        if await self._node.may_only_repeat(needs, Need(None, "topic", request.name)):
             with suppress(UnknownTopicError):
                 topic = await self.get_topic(topics_pb2.GetTopicRequest(name=request.name), timeout)
                 if request.if_not_exists and request.partitions in (0, topic.partitions):

@@ -198,6 +198,15 @@ class Node:
             return await self.bridge.submit(encode_op(op, batches), timeout)
         return await self.auditor.submit(event, op, timeout, batches)
 
+    async def may_only_repeat(self, needs: Sequence[Need], to_see: Need) -> bool:
+        """Act as ``Policy.may_only_repeat``, but also return True if the log may have no room for the call.
+
+        Workers repeat their set-up at each start, and a full cluster needs its workers.
+        """
+        status = self.engine.status()
+        is_full = status.leader_id is not None and not (status.accepting_writes and status.has_room)
+        return await self.policy.may_only_repeat(needs, to_see) or is_full
+
     async def catch_up(self, timeout: float) -> None:
         """Wait until the store shows all that was acknowledged; without a leader, return at once.
 

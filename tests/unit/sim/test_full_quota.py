@@ -181,3 +181,24 @@ def test_failures_keep_to_their_share_and_the_backlog_drains_while_the_cluster_i
     play(stage, story)
     assert shrinks_to(stage, MIB)
     assert "the brokers are full" in caplog.text
+
+
+@pytest.mark.parametrize("shrunk", ["all", "followers"])
+def test_a_worker_repeats_its_set_up_on_a_full_cluster(stage, shrunk):
+    async def set_up(bus):
+        for topic in "orders", "copies":
+            await bus.create_topic(topic, if_not_exists=True)
+        await bus.set_schema("copies", {"type": "object"})
+        await bus.set_route("r", "orders", to="copies")
+        await bus.set_schedule("s", "orders", b"{}", every=3600)
+
+    async def story(bus):
+        await set_up(bus)
+        for node in stage.sim.nodes.values() if shrunk == "all" else stage.sim.followers():
+            node.store._quota = 1
+        await asyncio.sleep(2)
+        await set_up(bus)
+        with pytest.raises(StorageFullError):
+            await bus.create_topic("new", timeout=1)
+
+    play(stage, story)
