@@ -127,13 +127,14 @@ class _Checks:
         return {group: record for group, records in pairs for record in records if _needs_person(record, now)}
 
     async def outage(self, group: str) -> list[Finding]:
-        """Return a finding if most calls of a group fail, or all of its members have paused."""
+        """Return a finding if most calls of a group fail, a breaker is open, or all members have paused."""
         try:
             async with self._turn:
                 found = await self._bus.diagnose_group(group, timeout=self._timeout)
         except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
             return []  # The reasons are those in `stuck`.
-        if not found.failing_share and not (found.bottleneck == "resting" and found.paused_members):
+        is_paused = found.bottleneck == "resting" and found.paused_members
+        if not (found.failing_share or is_paused or (found.open_breakers and found.bottleneck != "none")):
             return []
         title, advice = (
             f"In group {group}, {found.in_words()}",

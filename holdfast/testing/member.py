@@ -155,7 +155,7 @@ class LocalMember(Membership):
             elif kind == "credit":
                 live.credit(session, request.credit.records, taken=request.credit.taken)
             elif kind == "pause":
-                live.pause(session, paused=request.pause.paused)
+                live.pause(session, paused=request.pause.paused, breaker=request.pause.breaker)
             elif kind == "let_go":
                 live.let_go(session, request.let_go.slots)
         return some

@@ -554,10 +554,12 @@ class Extension(_message.Message):
     def __init__(self, of: _Optional[_Union[OffsetRuns, _Mapping]] = ..., by_ms: _Optional[int] = ...) -> None: ...
 
 class PauseRequest(_message.Message):
-    __slots__ = ("paused",)
+    __slots__ = ("paused", "breaker")
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    BREAKER_FIELD_NUMBER: _ClassVar[int]
     paused: bool
-    def __init__(self, paused: bool = ...) -> None: ...
+    breaker: bool
+    def __init__(self, paused: bool = ..., breaker: bool = ...) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ()

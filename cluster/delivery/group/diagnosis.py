@@ -7,6 +7,8 @@ furthest behind, so that groups with thousands of partitions and tenants take it
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
+from itertools import islice
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
@@ -94,6 +96,7 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
     behind = [place for place in group.state.partitions if waiting[place.key] > 0]
     behind.sort(key=lambda place: -waiting[place.key])
     found.paused_members = sum(it.paused for it in members)
+    found.open_breakers = sum(it.breaker_is_open for it in members)
     if found.lag and _judge_failures(found, reader, group, now):
         return found
     if found.waiting and behind:
@@ -112,17 +115,27 @@ def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGrou
     rows = {at: retries.read(reader, flow_key(group.state.name, *at[:2]), at[2]) for at in places}
     failed = [place for time, place in calls if place and (time > recent or rows[place])]
     if 2 * len(failed) > len(calls) and (resting or len(set(failed)) >= _FAILING_RECORDS):
-        # The records that began to fail last show the outage. Older ones may just be bad.
-        newest = sorted(
-            (-row.first_failed_us, row.errors[-1][1]) for row in rows.values() if row and row.errors
-        )
-        errors = Counter(text.partition(":")[0] for _, text in newest[:_SAMPLES])
-        usual = [text for text, count in errors.items() if 2 * count > errors.total()]
-        found.error = " or ".join(text[:_SHOWN] for text in usual or sorted(errors))
+        found.error = _usual_error(rows.values())
         found.bottleneck, found.failing_share = groups_pb2.BOTTLENECK_FAILING, len(places) / len(calls)
+    elif resting and not calls:
+        # An election or an operator's action has reloaded the group, and paused members make no new calls.
+        flows = islice((it.flow for it in group.state.partitions if it.flow.retrying), MOST_PARTITIONS)
+        found.error = _usual_error(
+            retries.read(reader, flow_key(group.state.name, *flow.key), offset)
+            for flow in flows
+            for offset in sorted(flow.retrying)[-_SAMPLES:]
+        )
     if resting and found.waiting:
         found.bottleneck = groups_pb2.BOTTLENECK_RESTING
     return found.bottleneck != groups_pb2.BOTTLENECK_NONE
+
+
+def _usual_error(rows: Iterable[retries.RetryRow | None]) -> str:
+    """Name the error of the records that began to fail last, because older ones may just be bad."""
+    newest = sorted((row for row in rows if row and row.errors), key=lambda row: -row.first_failed_us)
+    errors = Counter(row.errors[-1][1].partition(":")[0] for row in newest[:_SAMPLES])
+    usual = [text for text, count in errors.items() if 2 * count > errors.total()]
+    return " or ".join(text[:_SHOWN] for text in usual or sorted(errors))
 
 
 def _judge_owned(

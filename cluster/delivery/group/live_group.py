@@ -209,10 +209,10 @@ class LiveGroup:
         self.hear(session, now)
         session.holder.credits = records
 
-    def pause(self, session: Session, now: float, *, paused: bool) -> None:
+    def pause(self, session: Session, now: float, *, paused: bool, breaker: bool) -> None:
         """Pause or resume delivery to a member; a pause takes back all credits."""
         self.hear(session, now)
-        session.paused = paused
+        session.paused, session.breaker_is_open = paused, paused and breaker
         if paused:
             session.holder.credits = 0
             session.holder.share.has_paused = True

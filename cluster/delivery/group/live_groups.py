@@ -172,8 +172,8 @@ class LiveGroups:
         self._after(group, now)
         return refused
 
-    def pause(self, session: Session, *, paused: bool) -> None:
-        self._of[session].pause(session, self._clock(), paused=paused)
+    def pause(self, session: Session, *, paused: bool, breaker: bool = False) -> None:
+        self._of[session].pause(session, self._clock(), paused=paused, breaker=breaker)
 
     def let_go(self, session: Session, slots: Sequence[int]) -> None:
         group, now = self._of[session], self._clock()

@@ -32,7 +32,7 @@ class Session:
         renewed: the time of its last message, from which its leases time out.
         silent: its leases timed out: it is sent no records until its next message.
         blameless: none of its records is charged an attempt when it ends.
-        paused: it asked for no records.
+        paused: it asked for no records; ``breaker_is_open`` is set if it gave that reason.
         leaving: it is sent no more records, and ends once its acks and nacks are settled.
         unsettled: messages of it that are not settled yet.
         welcomed: it has been told that it is a member.
@@ -65,7 +65,7 @@ class Session:
         self.renewed = now
         self.silent = False
         self.blameless = hello.plain
-        self.paused = False
+        self.paused = self.breaker_is_open = False
         self.leaving = False
         self.welcomed = False
         self.unsettled = 0

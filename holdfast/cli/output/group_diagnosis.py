@@ -25,6 +25,7 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "failing_share": found.failing_share,
         "error": found.error or None,
         "paused_members": found.paused_members,
+        "open_breakers": found.open_breakers,
         "held_up": found.held_up,
         "place": found.place and {"topic": topic, "partition": partition, "offset": offset},
     }

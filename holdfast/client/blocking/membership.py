@@ -67,9 +67,9 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         self._membership.check_ack()
         return self._say(self._membership.ack_through, record)
 
-    def pause(self) -> None:
-        """Stop deliveries until ``resume``. Buffered records can still be taken."""
-        self._say(self._membership.pause)
+    def pause(self, *, breaker: bool = False) -> None:
+        """Stop deliveries until ``resume``. Buffered records can still be taken. See ``Membership.pause``."""
+        self._say(lambda: self._membership.pause(breaker=breaker))
 
     def resume(self) -> None:
         """Resume deliveries after ``pause``."""

@@ -106,7 +106,7 @@ class MemberStream(GroupStream):
         self._starts: dict[tuple[str, int], int] = {}
         self._missing: frozenset[str] = frozenset()
         self._by_transaction = False  # records are settled by transactions, not by acks
-        self._paused = False
+        self._paused = self._breaker_is_open = False
         #: As the broker was told it on this connection.
         self._paused_there = False
         #: Records that may still be taken since it was resumed with a limit; None: no limit.
@@ -280,7 +280,8 @@ class MemberStream(GroupStream):
         idle = self._waits_to_leave and not settles
         if self._paused_there != self._paused and not (self._leaving or idle):
             self._paused_there = self._paused
-            yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=self._paused_there))
+            pause = bus_pb2.PauseRequest(paused=self._paused, breaker=self._paused and self._breaker_is_open)
+            yield bus_pb2.SubscribeRequest(pause=pause)
             self._granted = 0  # a pause takes them back
         granted, taken = self._grant(), self._ahead.told()
         if granted or taken:

@@ -405,10 +405,14 @@ class Membership(MemberStream):
                 self._handed.consumed(record.topic, record.partition, record.offset)
         self._soon()
 
-    def pause(self) -> None:
-        """Stop deliveries until ``resume``. Buffered records can still be taken."""
+    def pause(self, *, breaker: bool = False) -> None:
+        """Stop deliveries until ``resume``. Buffered records can still be taken.
+
+        Args:
+            breaker: the group's diagnosis names an open circuit breaker as the reason.
+        """
         if not self._paused:
-            self._paused = True
+            self._paused, self._breaker_is_open = True, breaker
             self._flush_now.set()
 
     def resume(self, limit: int | None = None) -> None:

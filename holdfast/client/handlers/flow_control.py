@@ -127,5 +127,5 @@ class FlowControl:
         elif self._circuit is not None and self._circuit.state is State.HALF_OPEN:
             limit = _ONE
         if limit != self._limit or (again and limit == _ONE):
-            out.append(Pause() if limit == _NOTHING else Resume(limit))
+            out.append(Pause(self.resting) if limit == _NOTHING else Resume(limit))
         self._limit = limit

@@ -72,7 +72,7 @@ class GroupConnection(Protocol):
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """Extend a record's lease to ``seconds`` from now, whatever becomes of the connection."""
 
-    def pause(self) -> None:
+    def pause(self, *, breaker: bool = False) -> None:
         """Pause delivery until ``resume``."""
 
     def resume(self, limit: int | None = None) -> None:

@@ -122,7 +122,9 @@ class Settle(NamedTuple):
 
 
 class Pause(NamedTuple):
-    """Tells the runner to pause delivery."""
+    """Tells the runner to pause delivery, and whether an open breaker is the reason."""
+
+    breaker: bool = False
 
 
 class Resume(NamedTuple):

@@ -363,8 +363,8 @@ class Runner:
                     task = self._at.get(job)
                     if task is not None:
                         task.cancel()
-                case Pause():
-                    self._connection.pause()
+                case Pause(breaker):
+                    self._connection.pause(breaker=breaker)
                 case Resume(limit):
                     self._connection.resume(limit)
                 case Warn(text, records, call):

@@ -57,6 +57,7 @@ class GroupDiagnosis:
         error: the usual error of the records that began to fail last, up to its first colon, if it is known.
             If no error prevails, it lists them, as in "KeyError or ValueError".
         paused_members: the members that have paused delivery, for example because their breaker is open.
+        open_breakers: the paused members that report an open breaker, as workers do from release 0.6 on.
     """
 
     group: str
@@ -74,6 +75,7 @@ class GroupDiagnosis:
     failing_share: float = 0.0
     error: str = ""
     paused_members: int = 0
+    open_breakers: int = 0
 
     @property
     def more_workers_help(self) -> bool:
@@ -86,7 +88,8 @@ class GroupDiagnosis:
         Args:
             definition: the group's, by which tenants are told from keys.
         """
-        if self.failing_share or self.bottleneck == "failing":
+        has_failed = self.bottleneck == "resting" and (self.error or self.open_breakers)
+        if self.failing_share or self.bottleneck == "failing" or has_failed:
             return _failures(self)
         cause = _cause(self, definition)
         if self.bottleneck in ("none", "no members"):
@@ -95,7 +98,7 @@ class GroupDiagnosis:
             cause = f"more workers would help: {cause}"
         elif self.bottleneck != "unknown":
             cause = f"more workers would not help: {cause}"
-        return cause + _pace(self)
+        return cause + (_pauses(self) if self.open_breakers else "") + _pace(self)
 
 
 _BOTTLENECKS: dict[int, Bottleneck] = {
@@ -131,17 +134,22 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         failing_share=message.failing_share,
         error=message.error,
         paused_members=message.paused_members,
+        open_breakers=message.open_breakers,
     )
 
 
 def _failures(found: GroupDiagnosis) -> str:
     text = "every call fails" if found.failing_share == 1 else f"{found.failing_share:.0%} of the calls fail"
+    text = text if found.failing_share else "calls have failed"
     text += f" with {readable(found.error.encode())}" if found.error else ""
-    if found.paused_members:
-        text += (
-            f"; an open breaker or a pause stops {found.paused_members} of {counted(found.members, 'worker')}"
-        )
+    text += _pauses(found) if found.paused_members else ""
     return f"{text}; {counted(found.lag, 'record')} {'waits' if found.lag == 1 else 'wait'}"
+
+
+def _pauses(found: GroupDiagnosis) -> str:
+    reason = "an open breaker" if found.open_breakers else "a pause (or a breaker before release 0.6)"
+    stopped = found.open_breakers or found.paused_members
+    return f"; {reason} stops {stopped} of {counted(found.members, 'worker')}"
 
 
 def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:

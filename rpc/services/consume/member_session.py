@@ -168,7 +168,7 @@ class MemberSession:
         elif kind == "heartbeat":
             live.hear(session)
         elif kind == "pause":
-            live.pause(session, paused=request.pause.paused)
+            live.pause(session, paused=request.pause.paused, breaker=request.pause.breaker)
         elif kind == "let_go":
             live.let_go(session, request.let_go.slots)
         elif kind == "leave":

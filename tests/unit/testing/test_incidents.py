@@ -32,7 +32,7 @@ async def world():
             12,
             Breaker(failures=3, rest=60),
             1,
-            "ConnectionError; an open breaker or a pause stops 1 of 1 worker",
+            "ConnectionError; an open breaker stops 1 of 1 worker",
         ),
         (1, None, 40, "has been stuck in ledger"),
     ],
@@ -207,3 +207,32 @@ async def test_dead_letters_of_one_batch_decode_it_once(world):
     with patch.object(batch_cache, "decode_batch", wraps=batch_cache.decode_batch) as decode:
         assert len(await bus.resolve_records("ledger", waiting, "dead-letter")) == 40
     assert 0 < decode.call_count < 10
+
+
+async def test_an_open_breaker_and_its_error_are_still_named_after_an_operators_action(world):
+    test, bus = world
+
+    @test.subscriber("orders", group="ledger", ordering="none", breaker=Breaker(failures=3, rest=60))
+    async def book(order: int) -> None:
+        raise ConnectionError
+
+    await bus.publish_many("orders", list(range(12)))
+    await test.advance(1)
+    await bus.discard_record("ledger", (await bus.retries("ledger"))[0])
+    await test.advance(1)
+    words = (await bus.diagnose_group("ledger")).in_words()
+    assert words.endswith("with ConnectionError; an open breaker stops 1 of 1 worker; 11 records wait")
+
+
+@pytest.mark.parametrize("breaker", [False, True])
+async def test_the_brokers_tell_an_open_breaker_from_another_pause(world, breaker):
+    test, bus = world
+    await bus.create_group("ledger", GroupDefinition(topics=["orders"]))
+    async with bus.join("ledger") as member:
+        member.pause(breaker=breaker)
+        await test.advance(1)
+        found = await bus.diagnose_group("ledger")
+        assert (found.paused_members, found.open_breakers) == (1, breaker)
+        member.resume()
+        await test.advance(1)
+        assert (await bus.diagnose_group("ledger")).open_breakers == 0

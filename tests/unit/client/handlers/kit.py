@@ -134,7 +134,7 @@ class FakeConnection:
         self._said.set()
         return NOTHING
 
-    def pause(self) -> None:
+    def pause(self, *, breaker: bool = False) -> None:
         self.flow.append("pause")
 
     def resume(self, limit: int | None = None) -> None:

@@ -334,7 +334,7 @@ def broken(**given: Any) -> RunnerCore:
     first, second = begun(runner.deliver([record(0), record(1), record(2)], 0.0))
     assert told(runner.ended(first, ValueError(), 0.0))[0][0] == 0
     out = runner.ended(second, ValueError(), 0.0)
-    assert [d for d in out if isinstance(d, Pause | Resume)] == [Pause()]
+    assert [d for d in out if isinstance(d, Pause | Resume)] == [Pause(breaker=True)]
     return runner
 
 
@@ -383,7 +383,7 @@ def test_a_trial_that_fails_doubles_the_rest() -> None:
     runner.tick(15.0)
     (trial,) = begun(runner.deliver([record(5)], 16.0))
     out = runner.ended(trial, ValueError(), 16.0)
-    assert [d for d in out if isinstance(d, Pause | Resume)] == [Pause()]
+    assert [d for d in out if isinstance(d, Pause | Resume)] == [Pause(breaker=True)]
     assert runner.tick(45.9) == []
     assert runner.tick(46.0) == [HALF_OPEN, Resume(1)]
 
@@ -411,7 +411,7 @@ def test_a_trial_that_goes_before_it_begins_is_followed_by_another(gone: str) ->
     runner = core(breaker=Breaker(failures=1, rest=0.5), concurrency=2, timeout=1.0, threaded=True)
     runner.deliver([record(0)], 0.0)
     runner.deliver([record(1)], 0.9)
-    assert Pause() in runner.tick(1.0), "the first is given up, and keeps its slot"
+    assert Pause(breaker=True) in runner.tick(1.0), "the first is given up, and keeps its slot"
     assert runner.tick(1.5) == [HALF_OPEN, Resume(1)]
     assert runner.deliver([record(5)], 1.5) == [], "there is no slot for it"
     out = runner.lost("orders", 0, 5) if gone == "lost" else runner.revoke("orders", 0)
@@ -436,7 +436,7 @@ def test_rejects_do_not_open_it_and_timeouts_do() -> None:
     for offset in range(5, 7):
         (job,) = begun(runner.deliver([record(offset)], 0.0))
         runner.tick(1.0)
-        pauses += runner.ended(job, asyncio.CancelledError(), 1.0).count(Pause())
+        pauses += runner.ended(job, asyncio.CancelledError(), 1.0).count(Pause(breaker=True))
     assert pauses == 1
 
 

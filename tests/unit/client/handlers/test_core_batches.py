@@ -343,7 +343,7 @@ def test_the_breaker_tries_one_record_when_it_half_opens() -> None:
     runner = core(batch=4, max_wait=60.0, breaker=Breaker(failures=1, within=60.0, rest=5.0))
     runner.deliver([record(0)], 0.0)
     (job,) = begun(runner.tick(60.0))
-    assert Pause() in runner.ended(job, ValueError(), 60.0)
+    assert Pause(breaker=True) in runner.ended(job, ValueError(), 60.0)
     runner.tick(65.0)
     out = runner.deliver([record(1)], 65.0)
     assert batches(out) == [[1]], "it does not wait for company"
