@@ -2,7 +2,7 @@
 
 Operations share the *spare* bytes: those between the point at which the leader refuses publishes and the
 point at which followers refuse the log. Moves get the largest part, because measuring and compaction depend
-on them. Deletions, and what groups need to read and acknowledge, are never refused.
+on them. Deletions, plain acknowledgements, and what groups need to read are never refused.
 """
 
 from __future__ import annotations
@@ -32,6 +32,9 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         op = op.audited.op if op.HasField("audited") else op
         if _failures(op):
             return not others_fuller and missing <= _FAILURE_SHARE * spare
+        if op.transact.consume:
+            # An exactly-once group acknowledges in this way, and the stored result expires by itself.
+            return missing <= spare
         grows = op.WhichOneof("op") in _GROWING
         return not grows or (not others_fuller and missing <= _GROWTH_SHARE * spare)
     if op.HasField("measure"):

@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from holdfast import Transaction
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import StorageFullError
@@ -200,5 +201,29 @@ def test_a_worker_repeats_its_set_up_on_a_full_cluster(stage, shrunk):
         await set_up(bus)
         with pytest.raises(StorageFullError):
             await bus.create_topic("new", timeout=1)
+
+    play(stage, story)
+
+
+@pytest.mark.parametrize("shrunk", ["all", "followers"])
+def test_an_exactly_once_group_drains_on_a_full_cluster(stage, shrunk):
+    async def story(bus):
+        await bus.create_topic("payments", partitions=1)
+        await bus.publish_many("payments", [b"%d" % n for n in range(20)])
+        for node in stage.sim.nodes.values() if shrunk == "all" else stage.sim.followers():
+            node.store._quota = node.store.usage().used + ENGINE.storage_reserve - 3 * MIB // 2
+        await asyncio.sleep(2)
+        with pytest.raises(StorageFullError):
+            await bus.create_topic("new", timeout=1)
+
+        @bus.subscriber("payments", group="ledger", semantics="exactly_once")
+        async def book(payment: bytes, tx: Transaction) -> None:
+            pass
+
+        worker = asyncio.ensure_future(bus.run())
+        await asyncio.sleep(5)
+        assert [each.records for each in await bus.lag("ledger")] == [0]
+        worker.cancel()
+        await asyncio.wait([worker])
 
     play(stage, story)
