@@ -16,6 +16,7 @@ import yaml
 from holdfast.client.telemetry.metrics import ClientMetrics
 from holdfast.rpc.settings import load
 from holdfast.rpc.telemetry import gauges, metrics, prometheus
+from holdfast.testing import fixtures
 from holdfast.web import metrics as console
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -240,6 +241,7 @@ def test_rules_and_dashboard_name_metrics_that_exist(path: Path) -> None:
 
 def test_pages_name_only_metrics_that_exist() -> None:
     names = {*known(), *console.DESCRIPTIONS, *(re.sub("_(bucket|count|sum)$", "", name) for name in known())}
+    names.update(vars(fixtures))  # The fixtures for pytest have the same prefix.
     for page in (*DOCS.rglob("*.md"), DOCS.parent / "README.md"):
         assert set(re.findall(r"`(?:\w+\()*(holdfast_\w+)", page.read_text())) - names == set(), page
 
