@@ -148,7 +148,7 @@ class SiteSwitch(Scenario):
         async with self._operator.client(_OPTIONS) as bus:
             while True:
                 try:
-                    await bus.switch_site(self._wanted, allow_fewer=True)
+                    await bus.switch_site(self._wanted, allow_fewer=True, timeout=_SWITCH_S / 3)
                 except HoldfastError as error:
                     self.timeline.note("operator", error.message)
                     # With a tiny window, a distant standby catches up only under a lighter load.

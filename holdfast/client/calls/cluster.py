@@ -208,7 +208,7 @@ class ClusterCalls(Calls):
             await asyncio.sleep(_LOOK_SECONDS)
         raise DeadlineExceededError(
             f"the switch to site {site} has begun, but has not finished within {seconds:g} s. It continues "
-            "when the brokers of both sites reach each other; see `holdfast cluster status`"
+            f"when both sites reach each other and {site} has caught up; see `holdfast cluster status`"
         )
 
     async def upgrade_cluster(
