@@ -47,7 +47,7 @@ async def test_a_running_cluster_is_secured_without_a_failed_publish(tmp_path: P
                     published = {"plain": first.published, "secure": second.published}
                     await check_replicas(cluster, published)
         for node_id, broker in cluster.brokers.items():
-            last_run = broker.log_path.read_text().rpartition("serving")[2]
+            last_run = broker.log_path.read_text().rpartition("holdfast.broker: stopped")[2]
             assert "in plain text" not in last_run, f"{node_id}\n{last_run}"
             assert "link to" in last_run
         with pytest.raises(holdfast.HoldfastError):
