@@ -1,0 +1,103 @@
+"""Declares the feature level of every feature, for brokers and clients.
+
+``cluster/levels.py`` explains how a level rises. The level of a released feature never changes.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from holdfast.errors import FailedPreconditionError
+
+#: The first release that knows each level.
+RELEASES = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0", 5: "0.5.0", 6: "0.6.0"}
+FIRST = min(RELEASES)
+LATEST = max(RELEASES)
+
+
+class Feature(NamedTuple):
+    """Describes an operation, a field or a rule that a later level has brought.
+
+    Attributes:
+        needs: the subject and verb of the refusal below the level, such as "quotas need".
+        field: the field of the request that the refusal names.
+        harmless: values that mean the same as an absent field, so that they are dropped and not refused.
+    """
+
+    level: int
+    needs: str
+    field: str = ""
+    harmless: tuple[object, ...] = ()
+
+    def refusal(self, present: int) -> FailedPreconditionError:
+        """Return the error for a cluster at level ``present``, in which an older release may take part."""
+        release = RELEASES[self.level].removesuffix(".0")
+        facts = {"field": self.field} if self.field else {}
+        return FailedPreconditionError(
+            f"{self.needs} feature level {self.level}, and the cluster is at level {present}; "
+            f"once every broker runs release {release} or later: holdfast cluster upgrade",
+            metadata=facts | {"level": str(present), "needed": str(self.level)},
+        )
+
+
+PRINCIPALS = Feature(2, "principals need")
+
+ACCESS = Feature(3, "grants and tokens need")
+AUDIT = Feature(3, "the audit topic needs")
+BACKLOG_LIMITS = Feature(3, "backlog limits need", "limits.backlog")
+PRIORITIES = Feature(3, "priorities need", "limits.priority")
+QUOTAS = Feature(3, "quotas need")
+TENANTS = Feature(3, "fair_by needs", "fair_by")
+
+APPLIED_REPORTS = Feature(4, "a follower's reports of its applied index need")
+CLOCK_REWINDS = Feature(4, "rewinding the clock needs")
+COMPACTION = Feature(4, "compaction needs", "limits.compact_after_ms", (0,))
+#: Below this level, a partition does not store on which side of a cut its removed batches lay.
+CUTS = Feature(4, "cuts need")
+DELAYS = Feature(4, "delayed records need")
+ERASE = Feature(4, "erasing needs")
+FILTERS = Feature(4, "filters of groups need", "where", ("",))
+GROUP_EXCLUSIONS = Feature(4, "topics that a pattern leaves out need", "exclude")
+MEMBER_TOPICS = Feature(4, "sending each member only its own topics needs")
+PARTIAL_UPDATES = Feature(4, "partial updates need", "unchanged")
+REMOVED_BROKERS = Feature(4, "remembering removed brokers needs")
+REPLAYS = Feature(4, "named replays need")
+RESTARTS = Feature(4, "storing where a group began to read needs")
+REWRITES = Feature(4, "removing records needs")
+ROUTES = Feature(4, "routes need")
+SCHEDULES = Feature(4, "schedules need")
+STRIPPED_ENTRIES = Feature(4, "stripping log entries in a vacuum needs")
+
+ARCHIVE = Feature(5, "the archive needs")
+BOOKMARKS = Feature(5, "merged replays that follow or resume need")
+#: A group stores events, such as a changed filter, after which a settled record was not necessarily handled.
+CAVEATS = Feature(5, "caveats about settled records need")
+FILTER_LETTERS = Feature(5, "dead letters of filters need", "on_filter_error", (False,))
+LINEAGE = Feature(5, "remembering where records were copied needs")
+#: The store tracks how many bytes of each log entry are no longer used.
+MEASURING = Feature(5, "measuring log entries needs")
+MISSED = Feature(5, "counts of missed records need")
+OPERATOR_ACTIONS = Feature(5, "actions on a stuck record need")
+#: No broker that knows this level leads alone as one of two voters.
+PLAIN_MAJORITIES = Feature(5, "decisions by a plain majority need")
+#: Every broker follows the rules of ``holdfast.common.redrives``.
+REDRIVES = Feature(5, "uniform rules for redriven copies need")
+ROUTE_ERROR_TIMES = Feature(5, "the time of a route's last error needs")
+ROUTE_EXCLUSIONS = Feature(5, "exclusions of routes need", "exclude")
+ROUTE_SEEKS = Feature(5, "moving a route needs")
+ROUTED_REDRIVES = Feature(5, "counts of redrives through routes need")
+SCHEDULE_PAUSES = Feature(5, "pausing a schedule needs")
+SCHEMAS = Feature(5, "schemas need")
+SITES = Feature(5, "a standby site needs")
+TALLIES = Feature(5, "stored counts of settled records need")
+TRACEBACKS = Feature(5, "stored tracebacks need")
+#: Trims, topic deletions and named replays store which records a reader has missed.
+WINDOWS = Feature(5, "complete windows need")
+
+#: A deleted topic leaves a row by which a reader from an earlier cut is warned.
+DELETED_NAMES = Feature(6, "warnings of deleted topics need")
+LOSSES = Feature(6, "giving up archived records needs")
+SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")
+TWINS = Feature(6, "telling copies of a cluster apart needs")
+#: Keys and producers have wide limits, and a shorter window also applies to stored keys.
+WIDE_LIMITS = Feature(6, "wide limits of keys and producers need")
