@@ -1,0 +1,180 @@
+"""Declares the settings of groups. Released defaults and bounds are replicated rules, and never change."""
+
+from __future__ import annotations
+
+from holdfast.common import feature_levels
+from holdfast.settings import units
+from holdfast.settings.setting import Setting
+
+_DAY = 86_400
+#: The default and the maximum of ``max_unacked``.
+DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
+#: This replaces both for a group with tenants or a filter, which has to read far ahead.
+MAX_UNACKED_FAR = 1_000_000
+
+_SETTINGS = (
+    Setting(
+        "topics", units.Names("TOPIC"), "A topic that the group reads.", default=(), flags=("--topic", "-t")
+    ),
+    Setting(
+        "patterns",
+        units.Names("PATTERN"),
+        "Read the topics that match this pattern, such as 'eu.*'.",
+        default=(),
+        zero="the group has no patterns",
+        flags=("--pattern",),
+    ),
+    Setting(
+        "exclude",
+        units.Names("PATTERN"),
+        "Exclude these topics from the patterns.",
+        default=(),
+        zero="nothing is excluded",
+        feature=feature_levels.GROUP_EXCLUSIONS,
+        wire="exclude.patterns",
+    ),
+    Setting(
+        "semantics",
+        units.Choice(at_least_once=1, at_most_once=2, exactly_once=3),
+        "The delivery guarantee.",
+        default="at_least_once",
+        fixed=True,
+    ),
+    Setting(
+        "ordering",
+        units.Choice(partition=1, key=2, none=3),
+        "Which records are handled in order.",
+        default="partition",
+        fixed=True,
+    ),
+    Setting(
+        "retry.attempts",
+        units.Count(),
+        "The number of attempts before a record becomes a dead letter.",
+        bounds=(0, 1_000),
+        zero="records are retried forever",
+        wire="retry.max_attempts",
+    ),
+    Setting(
+        "retry.initial",
+        units.Seconds(),
+        "The delay before the second attempt.",
+        default=1.0,
+        bounds=(0, 7 * _DAY),
+        written="first_backoff",
+        wire="retry.initial_ms",
+    ),
+    Setting(
+        "retry.maximum",
+        units.Seconds(),
+        "The longest delay between two attempts.",
+        default=60.0,
+        bounds=(0, 7 * _DAY),
+        written="max_backoff",
+        wire="retry.max_ms",
+    ),
+    Setting(
+        "retry.multiplier",
+        units.Factor(),
+        "The factor by which the delay grows after each attempt.",
+        default=2.0,
+        bounds=(1, 10),
+        wire="retry.multiplier_milli",
+    ),
+    Setting(
+        "retry.jitter",
+        units.Factor(),
+        "Vary each delay randomly by up to this fraction.",
+        default=0.1,
+        bounds=(0, 1),
+        wire="retry.jitter_permille",
+    ),
+    Setting(
+        "dead_letter",
+        units.Name("TOPIC"),
+        "The topic for records whose last attempt failed.",
+        default="",
+        zero="the group has no such topic",
+        wire="dead_letter_topic",
+    ),
+    # The heartbeat interval is a third of this timeout. A shorter one would be dominated by network jitter.
+    Setting(
+        "ack_timeout",
+        units.Seconds(),
+        "Redeliver a member's records when the member is silent for this long.",
+        default=30.0,
+        bounds=(5, _DAY),
+        wire="ack_timeout_ms",
+    ),
+    Setting(
+        "start",
+        units.Start(),
+        "Where the group starts: earliest, latest, a cut or a time.",
+        default="earliest",
+    ),
+    Setting(
+        "max_unacked",
+        units.Count(),
+        f"The maximum number of unacknowledged records per partition. More than {MAX_UNACKED} need tenants "
+        f"or a filter, either of which raises the default to {MAX_UNACKED_FAR}.",
+        default=DEFAULT_UNACKED,
+        bounds=(1, MAX_UNACKED_FAR),
+    ),
+    Setting(
+        "max_retrying",
+        units.Count(),
+        "The maximum number of retrying or parked records per partition.",
+        default=4_096,
+        bounds=(1, 16_384),
+    ),
+    Setting(
+        "max_lease",
+        units.Seconds(),
+        "The maximum time that a member may hold a record.",
+        bounds=(0, 7 * _DAY),
+        zero="a member may hold a record forever",
+        wire="max_lease_ms",
+    ),
+    Setting(
+        "fair_by",
+        units.Name("HEADER"),
+        "Serve tenants in turn. Give the header that names the tenant, or 'key' to use the record's key.",
+        default=None,
+        zero="the group has no tenants",
+        feature=feature_levels.TENANTS,
+    ),
+    Setting(
+        "tenant_rate",
+        units.Rate(),
+        "The maximum delivery rate per tenant, such as 10/s or 600/m.",
+        default=None,
+        zero="there is no limit",
+        feature=feature_levels.TENANTS,
+    ),
+    Setting(
+        "tenant_concurrency",
+        units.Count(),
+        "The maximum number of records in flight per tenant.",
+        default=None,
+        bounds=(1, 100_000),
+        zero="there is no limit",
+        feature=feature_levels.TENANTS,
+    ),
+    Setting(
+        "where",
+        units.Filter(),
+        "Deliver only the records that match this condition.",
+        default="",
+        zero="the group has no filter",
+        feature=feature_levels.FILTERS,
+    ),
+    Setting(
+        "on_filter_error",
+        units.Choice(skip=False, dead_letter=True),
+        "What happens to a record on which the filter fails.",
+        default="skip",
+        feature=feature_levels.FILTER_LETTERS,
+        wire="dead_letter_filter_errors",
+    ),
+)
+GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
