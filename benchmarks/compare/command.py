@@ -7,6 +7,7 @@ import asyncio
 import sys
 import tempfile
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from benchmarks.compare import machine
@@ -21,7 +22,7 @@ from benchmarks.peers.catalog import SYSTEMS, cluster_class
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 
 FULL = Parameters()
-QUICK = Parameters(seconds=1.0, most_bytes=60_000_000, times=100)
+QUICK = Parameters(most_bytes=60_000_000, times=100)
 
 _ROOT = Path(__file__).resolve().parents[2]
 #: What ``--write`` rewrites.
@@ -54,6 +55,7 @@ OPTIONS = (
     Option("--systems", type=_names(SYSTEMS), help="separated by commas; all that are installed"),
     Option("--workloads", type=_names(WORKLOADS), help="separated by commas; all"),
     Option("--rounds", 3, quick=1, type=_positive, help="repetitions, interleaved"),
+    Option("--seconds", 4, quick=1, type=_positive, help="of each throughput workload"),
     Option("--failovers", 20, quick=2, type=_positive, help="kills per system in all"),
     Option("--json", type=Path, metavar="FILE", help="write everything, also as it comes"),
     Option("--chart", type=Path, metavar="FILE", help="write the SVG"),
@@ -98,8 +100,7 @@ def empty(options: argparse.Namespace) -> Document:
         print(f"not compared: {name}: {reason}", file=sys.stderr)
     if not systems:
         raise RuntimeError("no system to compare")
-    seconds = (QUICK if options.quick else FULL).seconds
-    return Document(systems, options.rounds, seconds, missing)
+    return Document(systems, options.rounds, options.seconds, missing)
 
 
 def run(document: Document, options: argparse.Namespace) -> None:
@@ -108,7 +109,7 @@ def run(document: Document, options: argparse.Namespace) -> None:
         systems=list(document.systems),
         workloads=with_needed(options.workloads or list(WORKLOADS)),
         rounds=options.rounds,
-        parameters=QUICK if options.quick else FULL,
+        parameters=replace(QUICK if options.quick else FULL, seconds=document.seconds),
         failovers=-(-options.failovers // options.rounds),
         directory=options.directory,
     )

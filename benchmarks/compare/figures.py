@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from benchmarks.compare.document import Document, Result
+from benchmarks.compare.workloads.context import NOT_OFFERED
 
 #: A publisher that keeps less of its rate is behind: the latency is that of an overload.
 _KEPT = 0.95
@@ -198,10 +199,28 @@ def _behind(result: Result) -> str | None:
     return None if kept >= _KEPT else f"the client published no more than {kept:.0%} of the rate"
 
 
+def _failure(result: Result) -> str | None:
+    """Say why a round has no figure. The text of an error is only for the command's messages and the data."""
+    if result.failed is None:
+        return None
+    if not result.cell.get("unsupported"):
+        return "the measurement failed"
+    because = "" if result.failed == NOT_OFFERED else f", because {result.failed}"
+    return f"this measurement does not apply{because}"
+
+
+def _note(result: Result) -> str | None:
+    """Say what a figure lacks. The note of a failover can quote an error."""
+    note: str | None = result.cell.get("note")
+    if note and result.workload == "failover":
+        return "the cluster did not recover in time, so the run ended early and may understate the outage"
+    return note
+
+
 def reasons(document: Document) -> dict[tuple[str, str], str]:
     """(system, workload) → why there is no figure or a round is missing, or what a figure lacks."""
     found: dict[tuple[str, str], str] = {}
     for result in document.results:
-        if reason := result.failed or result.cell.get("note") or _behind(result):
+        if reason := _failure(result) or _note(result) or _behind(result):
             found.setdefault((result.system, result.workload), reason)
     return found

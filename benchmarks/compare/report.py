@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from benchmarks.compare.document import Document
+from benchmarks.compare.document import Document, Machine
 from benchmarks.compare.table import tables
+from benchmarks.peers.catalog import LABELS
 
 BEGIN = "<!-- compare: begin -->"
 END = "<!-- compare: end -->"
@@ -15,18 +16,35 @@ def report(document: Document) -> str:
     """Describe the machine, the versions and all figures, in Markdown."""
     rounds = f"Medians of {document.rounds} rounds" if document.rounds > 1 else "The results of one round"
     lines = [
-        f"`{document.machine}`",
+        _machine(document.machine),
         "",
         f"{rounds} follow. Each throughput workload ran for about {document.seconds:g} s. The number in "
         "brackets is the figure divided by Holdfast's figure. ↑ means that more is better, and ↓ means that "
         "less is better.",
         "",
+        f"{_absent(document)}The run used these versions:",
+        "",
         *[f"* {system.title}: {system.version}" for system in document.systems.values()],
-        *[f"* not compared: {name}: {why}" for name, why in document.missing.items()],
         "",
         *tables(document),
     ]
     return "\n".join(lines)
+
+
+def _machine(machine: Machine) -> str:
+    return (
+        f"The machine had {machine.cores} cores, Linux {machine.kernel} and Python {machine.python}. "
+        f"Its load average before the run was {machine.load:.1f}. "
+        f"Without any broker, an fsync took {machine.sync_ms:.2f} ms, and the disk wrote "
+        f"{machine.sync_megabytes:,.0f} MB/s. A gRPC call took {machine.echo_ms:.2f} ms, and a gRPC stream "
+        f"carried {machine.stream_megabytes:,.0f} MB/s."
+    )
+
+
+def _absent(document: Document) -> str:
+    """Name the systems that were not installed. The command's own messages say how to install them."""
+    names = "; ".join(LABELS[name] for name in document.missing)
+    return f"The comparison does not include {names}. " if names else ""
 
 
 def check_markers(text: str, where: Path) -> None:

@@ -44,19 +44,24 @@ def _table(
         if not any(system.runs(figure.workload) for figure in figures):
             continue
         row = f"**{system.row}**" if name == OURS else system.row
-        cells = [_cell(name, figure, found, why, notes) for figure in figures]
+        cells = [_cell(name, system.title, figure, found, why, notes) for figure in figures]
         lines.append(f"| {row} | {' | '.join(cells)} |")
     below = [*_spread(document, figures, found), *[f"({mark}) {text}  " for text, mark in notes.items()]]
     return [*lines, "", *below] if below else lines
 
 
 def _cell(
-    system: str, figure: Figure, found: Values, why: Mapping[tuple[str, str], str], notes: dict[str, str]
+    system: str,
+    title: str,
+    figure: Figure,
+    found: Values,
+    why: Mapping[tuple[str, str], str],
+    notes: dict[str, str],
 ) -> str:
     reason = why.get((system, figure.workload))
     mark = ""
     if reason is not None:
-        text = f"{system}, {figure.workload}: {reason}"
+        text = f"For {title}, {reason}."
         mark = f" ({notes.setdefault(text, str(len(notes) + 1))})"
     value, ours = found.get((system, figure.key)), found.get((OURS, figure.key))
     if value is None:

@@ -16,6 +16,8 @@ from typing import IO, Any
 from benchmarks.peers.catalog import make_client
 from benchmarks.peers.system import Client, Unsupported
 
+#: The reason of an ``Unsupported`` that gives none.
+NOT_OFFERED = "not offered by this system"
 #: What a workload returns, by name; a list holds samples that are pooled over the rounds.
 Figures = Mapping[str, float | list[float]]
 
@@ -155,7 +157,7 @@ def one_line(error: BaseException) -> str:
         error = error.exceptions[0]
     text = next((line.strip() for line in str(error).splitlines() if line.strip()), "")[:200]
     if isinstance(error, Unsupported):
-        return text or "not offered by this system"
+        return text or NOT_OFFERED
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
 
 

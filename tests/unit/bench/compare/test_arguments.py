@@ -139,3 +139,8 @@ def test_holdfast_is_in_the_catalog() -> None:
     assert catalog.cluster_class("holdfast") is holdfast.Cluster
     assert isinstance(catalog.make_client("holdfast", ["127.0.0.1:1"]), Client)
     assert all(cluster.name == name for name, cluster in holdfast.CLUSTERS.items())
+
+
+@pytest.mark.parametrize(("arguments", "seconds"), [("", 4), ("--quick", 1), ("--seconds=2", 2)])
+def test_the_report_names_the_chosen_duration(arguments: str, seconds: int) -> None:
+    assert command.empty(command.parse(["--systems=holdfast", *arguments.split()])).seconds == seconds

@@ -38,13 +38,17 @@ def test_a_failed_round_leaves_the_others_and_its_reason() -> None:
         (1, "nats", "pipelined-100", cell(rate=3.0, records=1)),
     )
     assert values(run)["nats", "pipelined-100"].value == 3.0
-    assert reasons(run) == {("nats", "pipelined-100"): "it broke"}
+    assert reasons(run) == {("nats", "pipelined-100"): "the measurement failed"}
 
 
 def test_a_note_stands_beside_the_figure() -> None:
-    run = document((0, "nats", "failover", cell(samples=[1.0]) | {"note": "fewer kills"}))
+    run = document((0, "nats", "failover", cell(samples=[1.0]) | {"note": "fewer kills: OSError"}))
     assert values(run)["nats", "failover"].value == 1.0
-    assert reasons(run) == {("nats", "failover"): "fewer kills"}
+    assert reasons(run) == {
+        ("nats", "failover"): (
+            "the cluster did not recover in time, so the run ended early and may understate the outage"
+        )
+    }
 
 
 def test_a_publisher_that_was_behind_is_told() -> None:

@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from benchmarks.compare.chart import chart
+from benchmarks.compare.command import PAGE, RAW
 from benchmarks.compare.document import Document, Machine
 from benchmarks.compare.report import BEGIN, END, embedded, report
 from benchmarks.compare.table import number, ratio, tables
@@ -34,10 +35,20 @@ def test_holdfast_is_one_and_the_others_are_multiples() -> None:
     assert "| NATS <R3> — no fsync | 40,000 (0.10) |" in lines
 
 
-def test_a_cell_without_a_figure_says_why_below_the_table() -> None:
-    lines = tables(_rates(4.0, 2.0))
+@pytest.mark.parametrize(
+    ("reason", "unsupported", "sentence"),
+    [
+        ("not offered by this system", True, "this measurement does not apply"),
+        ("it has no batches", True, "this measurement does not apply, because it has no batches"),
+        ("OSError: [Errno 111]", False, "the measurement failed"),
+    ],
+)
+def test_a_cell_without_a_figure_says_why_below_the_table(
+    reason: str, unsupported: bool, sentence: str
+) -> None:
+    lines = tables(document((0, "etcd", "pipelined-100", {"failed": reason, "unsupported": unsupported})))
     assert "| etcd — fsynced on a majority | none (1) |" in lines
-    assert "(1) etcd, pipelined-100: not offered by this system  " in lines
+    assert f"(1) For etcd, {sentence}.  " in lines
 
 
 def test_without_holdfast_there_are_no_ratios() -> None:
@@ -95,9 +106,15 @@ def test_the_chart_is_well_formed_and_shows_who_does_not_fsync() -> None:
 
 def test_the_report_tells_versions_and_who_is_missing() -> None:
     text = report(_rates(2.0, 1.0))
-    assert "2 cores" in text
+    assert text.startswith("The machine had 2 cores")
     assert "* Holdfast: 0.1" in text
-    assert "* not compared: kafka: no java" in text
+    assert "The comparison does not include Kafka" in text
+    assert "no java" not in text
+
+
+def test_the_page_shows_the_stored_results() -> None:
+    page = PAGE.read_text(encoding="utf-8")
+    assert page == embedded(page, report(Document.read(RAW)), PAGE)
 
 
 def test_the_report_stands_between_its_markers() -> None:
