@@ -11,6 +11,7 @@ from benchmarks.options import refuse
 #: The module of each benchmark, and what it measures. The module has a function ``main(arguments)``.
 BENCHMARKS = {
     "compare": ("compare.command", "Holdfast beside other systems"),
+    "handlers": ("handlers.command", "handlers with various options, beside FastStream on NATS"),
     "check": ("compare.check", "this checkout beside the last release"),
     "smoke": ("smoke.__main__", "Holdfast alone: publishing, replay, failover and memory"),
     "growth": ("growth.command", "a long log, 1,000 partitions, and a network that drops all packets"),

@@ -16,6 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PARTS = {
     "compare": ["--systems=holdfast", "--workloads=sequential"],
     "check": ["--only", "live-groups"],
+    "handlers": ["--alone", "--only", "once-by-key", "latency"],
     "smoke": ["--only=sdk"],
     "growth": ["--only=partitions", "--seconds=0.05"],
     "limits": ["--only=failover"],

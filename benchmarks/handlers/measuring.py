@@ -1,0 +1,75 @@
+"""The measurement of one row, which is the same for both systems."""
+
+from __future__ import annotations
+
+import asyncio
+import statistics
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
+
+from benchmarks.handlers.rows import Payment, Row, check
+
+_LIVE_RATE = 100
+_PATIENCE_SECONDS = 120
+
+
+class Application(Protocol):
+    """A publisher and a handler of one topic. An exactly-once handler copies each record to another topic."""
+
+    #: Whether the system promises to keep each key's records in order.
+    ordered: bool
+
+    async def fill(self, payments: Sequence[Payment]) -> None:
+        """Publish a backlog."""
+
+    async def publish(self, payment: Payment) -> None:
+        """Publish one record, and wait for its acknowledgement."""
+
+    def handling(self, see: Callable[[Payment], None]) -> AbstractAsyncContextManager[None]:
+        """Run a handler that calls ``see`` last. On exit, wait until its acknowledgements are stored."""
+
+    async def results(self) -> list[Payment]:
+        """Read the copies that the exactly-once handler stored."""
+
+
+async def measure(application: Application, row: Row, scale: float) -> float:
+    """Return records a second, or milliseconds for a live row. Raise RuntimeError for a wrong result."""
+    payments, done = row.payments(scale), asyncio.Event()
+    handled: list[Payment] = []
+    handled_at: dict[int, float] = {}
+
+    def see(payment: Payment) -> None:
+        handled.append(payment)
+        handled_at.setdefault(payment.number, time.perf_counter())
+        if len(handled_at) == len(payments):
+            done.set()
+
+    if not row.live:
+        await application.fill(payments)
+    try:
+        async with asyncio.timeout(_PATIENCE_SECONDS), application.handling(see):
+            sent_at = await _publish_steadily(application, payments) if row.live else {}
+            await done.wait()
+    except TimeoutError as error:
+        raise RuntimeError(f"timed out with {len(handled_at)} of {len(payments)} records handled") from error
+
+    check(payments, handled, once=False, ordered=application.ordered)
+    if row.exactly_once:
+        check(payments, await application.results(), once=True, ordered=application.ordered)
+    if row.live:
+        waits = [handled_at[number] - sent for number, sent in sent_at.items()]
+        return statistics.median(waits[len(waits) // 5 :]) * 1e3  # The first records wait for the start.
+    return (len(payments) - 1) / (max(handled_at.values()) - min(handled_at.values()))
+
+
+async def _publish_steadily(application: Application, payments: Sequence[Payment]) -> dict[int, float]:
+    """Publish at a fixed rate, however slow the answers are. Return when each publish began."""
+    sent_at, start = {}, time.perf_counter()
+    async with asyncio.TaskGroup() as tasks:
+        for payment in payments:
+            await asyncio.sleep(start + payment.number / _LIVE_RATE - time.perf_counter())
+            sent_at[payment.number] = time.perf_counter()
+            tasks.create_task(application.publish(payment))
+    return sent_at

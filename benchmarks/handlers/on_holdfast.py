@@ -1,0 +1,55 @@
+"""The application on Holdfast. All options that a row does not name have their defaults."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+
+import holdfast
+from benchmarks.handlers.measuring import Application
+from benchmarks.handlers.rows import Payment, Row
+from benchmarks.peers.system import Cluster
+
+
+@asynccontextmanager
+async def application(cluster: Cluster, topic: str, row: Row) -> AsyncIterator[Application]:
+    """Connect, and create the topics."""
+    async with holdfast.connect(cluster.addresses()) as bus:
+        await bus.create_topic(topic, partitions=3)
+        if row.exactly_once:
+            await bus.create_topic(f"{topic}-results", partitions=1)
+        yield _Application(bus, topic, row)
+
+
+class _Application:
+    def __init__(self, bus: holdfast.Client, topic: str, row: Row) -> None:
+        self._bus, self._topic, self._results, self._row = bus, topic, f"{topic}-results", row
+        self.ordered = row.options.get("ordering") != "none"
+
+    async def fill(self, payments: Sequence[Payment]) -> None:
+        await self._bus.publish_many(self._topic, payments, [payment.key for payment in payments])
+
+    async def publish(self, payment: Payment) -> None:
+        await self._bus.publish(self._topic, payment, key=payment.key)
+
+    @asynccontextmanager
+    async def handling(self, see: Callable[[Payment], None]) -> AsyncIterator[None]:
+        async def handle(payment: Payment) -> None:
+            see(payment)
+
+        async def copy(payment: Payment, tx: holdfast.Transaction) -> None:
+            tx.publish(self._results, payment, key=payment.key)
+            see(payment)
+
+        subscribe = self._bus.subscriber(self._topic, group=self._topic, **self._row.options)
+        subscribe(copy if self._row.exactly_once else handle)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._bus.run(signals=False))
+            yield
+            self._bus.stop()
+
+    async def results(self) -> list[Payment]:
+        batches = self._bus.replay_batches(self._results)
+        return [Payment(**json.loads(value)) async for batch in batches for value in batch.values]

@@ -1,0 +1,80 @@
+"""The rows of the table, their records, and the check of what a handler received."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from holdfast import Retry
+
+
+@dataclass
+class Payment:
+    """A record of about 100 B as JSON."""
+
+    key: str
+    number: int
+    note: str = "x" * 55
+
+
+@dataclass(frozen=True)
+class Row:
+    """A handler with Holdfast's ``options``, and its load."""
+
+    title: str
+    records: int
+    options: Mapping[str, Any]
+    #: The share of the records that have the busiest key.
+    hot: float = 0
+    #: The row that has FastStream's figure, if the difference between the two rows means nothing to NATS.
+    peer_row: str | None = None
+    #: Whether the records are published while the handler runs.
+    live: bool = False
+
+    @property
+    def exactly_once(self) -> bool:
+        return self.options.get("semantics") == "exactly_once"
+
+    def payments(self, scale: float) -> list[Payment]:
+        """Return the same records in every run."""
+        draw = random.Random(1)
+        return [
+            Payment("hot" if draw.random() < self.hot else f"c{draw.randrange(10_000)}", number)
+            for number in range(max(10, round(self.records * scale)))
+        ]
+
+
+_KEYED = {
+    "ordering": "key",
+    "concurrency": 16,
+    "retry": Retry(attempts=3, initial=0.1),
+    "dead_letter": "dead",
+}
+_ONCE = {"semantics": "exactly_once"}
+ROWS = {
+    "readme": Row("by key, 16 at a time, as in the README", 20_000, _KEYED),
+    "hot-key": Row("the same; one key has a fifth of the records", 20_000, _KEYED, 0.2, peer_row="readme"),
+    "one-key": Row("the same; one key has all records", 10_000, _KEYED, 1, peer_row="readme"),
+    "defaults": Row("default options", 20_000, {}, peer_row="readme"),
+    "unordered": Row('`ordering="none"`', 20_000, {"ordering": "none"}, peer_row="readme"),
+    "once-by-key": Row("exactly once, by key, 16 at a time", 2_000, _KEYED | _ONCE),
+    "once-serial": Row("exactly once, one at a time", 300, _ONCE),
+    "latency": Row("from a publish to its handler, median", 200, _KEYED, live=True),
+}
+
+
+def check(published: Sequence[Payment], found: Sequence[Payment], *, once: bool, ordered: bool) -> None:
+    """Raise RuntimeError if a record is missing or changed, or if it breaks one of the given promises."""
+    distinct = {payment.number: payment for payment in found}
+    if lost := sum(distinct.get(payment.number) != payment for payment in published):
+        raise RuntimeError(f"{lost} of {len(published)} records are missing or changed")
+    if once and len(found) != len(published):
+        raise RuntimeError(f"{len(found) - len(published)} records are duplicates")
+    if ordered:
+        latest: dict[str, int] = {}
+        for payment in distinct.values():
+            if payment.number < latest.get(payment.key, 0):
+                raise RuntimeError(f"record {payment.number} of key {payment.key} is out of order")
+            latest[payment.key] = payment.number
