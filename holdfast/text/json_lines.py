@@ -38,14 +38,12 @@ def json_values(lines: Iterable[bytes], name: str, *, live: bool = False) -> Ite
     """
     array = None
     for number, line in enumerate(lines, 1):
-        # Files that were joined have byte-order marks in the middle.
-        value = line.strip().removeprefix(codecs.BOM_UTF8)
+        try:
+            value = json_text(line)
+        except ValueError as error:
+            raise _not_json(line, f"{name} line {number}", number, error) from None
         if not value:
             continue
-        try:
-            _check_syntax(value)
-        except (ValueError, RecursionError) as error:
-            raise _not_json(value, f"{name} line {number}", number, error) from None
         if number == 1 and not live and _ARRAY_OF_OBJECTS.match(value):
             array = value
             continue
@@ -55,6 +53,21 @@ def json_values(lines: Iterable[bytes], name: str, *, live: bool = False) -> Ite
         yield number, value
     if array is not None:
         raise InvalidArgumentError(f"{name} line 1: all records are in one array; {_ONE_A_LINE}")
+
+
+def json_text(line: bytes) -> bytes:
+    """Return the JSON of a line without the white space around it, which leaves nothing of a blank line.
+
+    Raises:
+        ValueError: the line is not JSON.
+    """
+    # Files that were joined have byte-order marks in the middle.
+    if value := line.strip().removeprefix(codecs.BOM_UTF8):
+        try:
+            _check_syntax(value)
+        except RecursionError as error:
+            raise ValueError(error) from None
+    return value
 
 
 def parse_line(value: bytes, where: str, number: int) -> Any:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Iterator
 
-from holdfast.text.json_lines import json_values
+from holdfast.text.json_lines import json_text
 from holdfast.text.text_input import utf8_lines
 from holdfast.web.api import counting
 from holdfast.web.refusals import check_limit
@@ -23,11 +22,13 @@ def is_lines(media_type: str) -> bool:
     return _MEDIA_TYPE.fullmatch(media_type) is not None
 
 
-def read_values(body: bytes, content_type: str, max_bytes: int) -> list[bytes]:
-    """Return the value of each line in UTF-8.
+def read_values(body: bytes, content_type: str, max_bytes: int) -> tuple[list[bytes], list[int]]:
+    """Return the value of each line that is not blank, and the numbers of the lines that are not JSON.
+
+    Such lines are values too, because a log shipper drops a whole request that is refused.
 
     Raises:
-        InvalidArgumentError: a line cannot be read; the message names it.
+        InvalidArgumentError: the body cannot be unpacked or decoded; the message names the line.
         BodyTooLargeError: there are too many lines, or a gzip file holds more than `max_bytes`.
     """
     unpacked = 0
@@ -45,11 +46,14 @@ def read_values(body: bytes, content_type: str, max_bytes: int) -> list[bytes]:
         encoding_option="the charset of Content-Type",
         unpacked=count_unpacked,
     )
-    return [value for _, value in json_values(_bounded(lines), "body")]
-
-
-def _bounded(lines: Iterator[bytes]) -> Iterator[bytes]:
-    # Blank lines count too, because they cost time.
+    values, not_json = [], []
     for number, line in enumerate(lines, 1):
+        # Blank lines count too, because they cost time.
         check_limit("lines", number, counting.MAX_RECORDS)
-        yield line
+        try:
+            if value := json_text(line):
+                values.append(value)
+        except ValueError:
+            values.append(line.rstrip(b"\r\n"))
+            not_json.append(number)
+    return values, not_json

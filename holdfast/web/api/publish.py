@@ -39,6 +39,8 @@ from holdfast.web.visitors import Bus
 _TRACE = (TRACEPARENT, TRACESTATE)
 #: Tools send these content types when the user has named none.
 _DEFAULT_TYPES = ("", "application/octet-stream", "application/x-www-form-urlencoded")
+#: nginx refuses a response whose headers exceed 4 KiB.
+_MAX_LINES_IN_HEADER = 100
 _EMPTY_ANSWER = {202: "Stored, and the sender asked for an empty answer."}
 _BASE64_VALUE = {"required": ["value_base64"], "properties": {"value_base64": {"type": "string"}}}
 _ONE_VALUE = Meta(extra_json_schema={"oneOf": [{"required": ["value"]}, _BASE64_VALUE]})
@@ -117,7 +119,7 @@ async def publish(
 ) -> Response:
     """Publish the body as the value of one record.
 
-    With the content type `application/x-ndjson`, each line is a JSON value. A CloudEvent is recognised by
+    With the content type `application/x-ndjson`, each line is a value. A CloudEvent is recognised by
     its content type or by its `ce-` headers.
     """
     body, content_type = await read_body(request), request.headers.get("content-type", "")
@@ -127,9 +129,7 @@ async def publish(
         await _prepare_events(bus, topic, query, found, has_idempotency_key=idempotency_key is not None)
         apply_options(request, query, found, _TRACE)
     elif lines.is_lines(kind):
-        values = lines.read_values(body, content_type, request.app.state.settings.max_body_bytes)
-        found, is_batch = [NewRecord(value_base64=value) for value in values], True
-        apply_options(request, query, found)
+        return await _publish_lines(request, bus, topic, query, idempotency_key)
     else:
         return await _publish_body(request, bus, topic, query, _header_text(idempotency_key))
     if is_batch:
@@ -172,6 +172,23 @@ async def cancel_delayed(
 ) -> Response:
     """Cancel a delayed record."""
     return name_ignored(request, ["name"], {"cancelled": await bus.cancel_delayed(topic, name)})
+
+
+async def _publish_lines(
+    request: Request, bus: Client, topic: str, query: PublishQuery, idempotency_key: str | None
+) -> Response:
+    """Publish each line of the body as a record, and name the lines that are not JSON."""
+    values, not_json = lines.read_values(
+        await request.body(), request.headers["content-type"], request.app.state.settings.max_body_bytes
+    )
+    records = [NewRecord(value_base64=value) for value in values]
+    apply_options(request, query, records)
+    stored = await _store_batch(bus, topic, records, idempotency_key, query.atomic)
+    stored.not_json = not_json
+    answer = _answer(request, query, stored)
+    if not_json:
+        answer.headers["Holdfast-Not-JSON"] = ",".join(map(str, not_json[:_MAX_LINES_IN_HEADER]))
+    return answer
 
 
 async def _publish_body(

@@ -34,14 +34,18 @@ class DelayedRecord(Struct):
     due_at: datetime
 
 
-class PublishedBatch(Struct):
-    """Where the records are stored. `duplicates` of them had been stored before under their keys."""
+class PublishedBatch(Struct, omit_defaults=True):
+    """Where the records are stored. `duplicates` of them had been stored before under their keys.
+
+    For a body of JSON lines, `not_json` has the numbers of the lines that are stored but are not JSON.
+    """
 
     topic: str
     count: int
     duplicates: int
     ranges: list[Range]
     delayed: list[DelayedRecord]
+    not_json: list[int] = []
 
 
 async def store_one(bus: Client, topic: str, record: NewRecord) -> Ack | DelayedRecord:

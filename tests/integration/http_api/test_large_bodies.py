@@ -36,7 +36,7 @@ def bodies():
         yield URL, LINES, filled(b"1" + end), "100,000 lines"
     yield URL, LINES, filled("\r".encode("utf-16-le")), "100,000 lines"
     yield URL, LINES, gzip.compress(b"1" * (1 << 20)) * 1000, "unpacked bytes"
-    yield URL, LINES, b"[NaN,%b" % filled(b"{},"), "line 1: not JSON"
+    yield URL, LINES, b"[NaN,%b" % filled(b"{},"), "RECORD_TOO_LARGE"
     yield f"{URL}?key={'k' * 8000}", LINES, b"1\n" * 50_000, "copied keys"
     yield f"{URL}?{'header=a=&' * 500}", LINES, b"1\n" * 50_000, "copied headers"
     yield f"{URL}?{'header=a=&' * 60}atomic=true", LINES, b"1\n" * 20_000, "headers in a transaction"

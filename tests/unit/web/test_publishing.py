@@ -22,6 +22,7 @@ from tests.integration.http_api.serving import ok, refusal
 URL = "/v1/topics/t/records"
 EVENT = {"specversion": "1.0", "id": "1", "source": "/shop", "type": "paid", "partitionkey": "k"}
 BINARY = {f"ce-{name}": text for name, text in EVENT.items()}
+NDJSON = {"content-type": "application/x-ndjson"}
 LINES = ['{"name": "Zoë"}', '[NaN, -Infinity, 1e999, "\\ud83d"]', "3"]
 
 
@@ -66,12 +67,28 @@ async def test_a_file_of_lines_gives_the_records_of_the_command_line(http, bus):
     assert [record.value for record in await stored(bus)] == expected * 5
 
 
-async def test_a_wrong_line_is_named_and_nothing_is_stored(http, bus):
+async def test_a_line_that_is_not_json_is_stored_and_named(http, bus):
+    lines = [b"1", b"", b'"caf\xe9"', b'"x\ty"', b"2", b"  at main()", b"[" * 100_000]
+    answer = ok(await http.post(URL, content=b"\r\n".join(lines), headers=NDJSON))
+    assert (answer["count"], answer["not_json"]) == (6, [3, 4, 6, 7])
+    assert "not_json" not in ok(await http.post(URL, content=b'[{"a": 1}]', headers=NDJSON))
+    assert [record.value for record in await stored(bus)] == [*filter(None, lines), b'[{"a": 1}]']
+
+
+async def test_an_empty_answer_names_the_first_lines_that_are_not_json(http):
+    response = await http.post(f"{URL}?answer=empty", content=b"1\n" + b"Killed\n" * 2000, headers=NDJSON)
+    assert response.status_code == 202
+    assert response.headers["Holdfast-Not-JSON"] == ",".join(map(str, range(2, 102)))
+
+
+async def test_a_schema_refuses_a_line_that_is_not_json(http, bus):
+    await bus.set_schema("t", {"type": "object"})
+    assert (await http.post(URL, content=b"{}\nKilled", headers=NDJSON)).status_code == 400
+    assert [record.value for record in await stored(bus)] == [b"{}"]
+
+
+async def test_a_line_that_cannot_be_decoded_is_named_and_nothing_is_stored(http, bus):
     for body, message in [
-        (b"1\n\n1NaN\n", "line 3: not JSON"),
-        ('1\n"ë"'.encode("cp1252"), "line 2: not JSON"),
-        (json.dumps([{"a": 1}], indent=1), "line 1: not JSON"),
-        (json.dumps([{"a": 1}]), "line 1: all records are in one array"),
         ("1\n2\n".encode("utf-16")[:-1], "line 2: "),
         ('1\n2\n"\ud83d"\n4'.encode("utf-16", "surrogatepass"), "line 3: character 2 is not valid utf-16"),
     ]:
