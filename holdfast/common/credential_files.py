@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from holdfast.common import tokens
 from holdfast.common.portability import mode_allows
+from holdfast.common.text_files import decode_text
 from holdfast.errors import ConfigurationError
 
 _MAX_PEM_BYTES = 4 << 20
@@ -46,7 +47,7 @@ def read_credentials(
         secret = _content(key, "the key", _MAX_PEM_BYTES)
         _check_pair(certificate, cert, secret, key)
     if token_file is not None:
-        token = _content(token_file, "the token file", _MAX_PEM_BYTES).decode("latin-1")
+        token = decode_text(_content(token_file, "the token file", _MAX_PEM_BYTES), "replace")
         token = check_token(token, f"the token in {token_file}")
     return Contents(authorities, certificate, secret, token)
 

@@ -21,6 +21,7 @@ from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.trust import explain_refusal, is_about_trust
 from holdfast.common import tokens
+from holdfast.common.credential_files import read_credentials
 from holdfast.errors import (
     ConfigurationError,
     InvalidArgumentError,
@@ -272,3 +273,9 @@ def test_a_certificate_at_the_port_for_tokens(world: World) -> None:
     assert isinstance(said, UnauthenticatedError)
     assert "10.0.0.1:7453" in str(said)
     assert explain_refusal(error, "10.0.0.1:7452", Credentials(ClientOptions())) is error
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig", "utf-16"])
+def test_a_token_file_is_read_as_windows_saves_it(tmp_path, encoding):
+    (tmp_path / "token").write_bytes("a.b.c\r\n".encode(encoding))
+    assert read_credentials(None, None, None, tmp_path / "token").token == "a.b.c"
