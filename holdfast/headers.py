@@ -29,6 +29,8 @@ DEAD_GENERATION = DEAD + "generation"
 DEAD_REDRIVES = DEAD + "redrives"
 #: The named replay in which the record failed; absent: it failed as a live record.
 DEAD_REPLAY = DEAD + "replay"
+#: Only before release 0.4: a JSON object with the numbers of `errors` and `headers` that did not fit.
+DEAD_CUT = DEAD + "cut"
 
 #: Of redriven records: the group they are for, where they were published first, and how often
 #: they have been redriven.

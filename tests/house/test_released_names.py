@@ -48,7 +48,11 @@ def test_a_pickle_of_a_released_client_loads():
 
 
 PUBLIC_NAMES = """
+import importlib, pathlib
 import holdfast
+if pathlib.Path(holdfast.__file__).with_name("headers.py").exists():
+    constants = filter(str.isupper, dir(importlib.import_module("holdfast.headers")))
+    print(*(f"headers.{name}" for name in constants if not name.startswith("_")))
 for name in holdfast.__all__:
     print(name)
     if isinstance(exported := getattr(holdfast, name), type):
