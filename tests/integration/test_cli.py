@@ -392,6 +392,10 @@ def test_up_and_down(holdfast: Holdfast, tmp_path: Path) -> None:
         assert _json(holdfast("up", "--port", port, "--json"))["started"] == []
         assert f"export HOLDFAST_ENDPOINTS={endpoints}" in holdfast("up", "--port", port).stdout
 
+        elsewhere = holdfast("up", "--port", port, "--dir", "elsewhere", status=1)
+        assert "if you ran `holdfast up` in another folder" in elsewhere.stderr
+        assert "no broker was running" in holdfast("down", "--dir", "elsewhere").stdout
+
         holdfast("topic", "create", "t", "-p", "2", "-e", endpoints)
         holdfast("publish", "t", "kept", "-e", endpoints)
         os.kill(pids[started["leader"]], signal.SIGKILL)

@@ -52,19 +52,27 @@ class Background:
             return ""
         return lines[-1].removeprefix("holdfast: ") if lines else ""
 
-    def start(self, arguments: Sequence[str]) -> None:
-        """Start ``holdfast`` with these arguments."""
+    def start(self, arguments: Sequence[str]) -> int:
+        """Start ``holdfast`` with these arguments, and return where its part of the log begins."""
         self.folder.mkdir(parents=True, exist_ok=True)
         # The settings of the caller's shell are meant for another cluster.
         env = {name: value for name, value in os.environ.items() if not name.startswith("HOLDFAST_")}
         command = [sys.executable, "-m", "holdfast.cli", *arguments]
         with self.log.open("ab") as log:
+            log_start = log.tell()
             process = subprocess.Popen(
                 command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         self.pid_file.write_text(f"{process.pid} {_birth(process.pid)}\n")
         # It is to outlive us: nobody will wait for it, and that is no leak worth a warning.
         process.returncode = 0
+        return log_start
+
+    def has_logged(self, text: str, since: int) -> bool:
+        """Tell whether the log has a text after its first `since` bytes."""
+        with self.log.open("rb") as log:
+            log.seek(since)
+            return text.encode() in log.read()
 
 
 _B = TypeVar("_B", bound=Background)

@@ -86,16 +86,12 @@ class LocalBrokers:
             self._check_running()
             if self.security is not None:
                 self.security.prepare([broker.node_id for broker in self.brokers])
-            started: list[LocalBroker] = []
+            started = {broker: self._start(broker) for broker in self.brokers if broker.pid() is None}
             try:
-                for broker in self.brokers:
-                    if broker.pid() is None:
-                        self._start(broker)
-                        started.append(broker)
-                leader = self._wait_leader(timeout)
+                leader = self._wait_leader(started, timeout)
             except UnavailableError:
                 # All or nothing: the others would wait for the one that cannot start.
-                stop(started)
+                stop(list(started))
                 raise
             return Started(leader, tuple(broker.node_id for broker in started))
 
@@ -133,7 +129,7 @@ class LocalBrokers:
         else:
             self._secured.unlink(missing_ok=True)
 
-    def _start(self, broker: LocalBroker) -> None:
+    def _start(self, broker: LocalBroker) -> int:
         command = [
             "serve",
             "--node-id",
@@ -148,9 +144,9 @@ class LocalBrokers:
         if self.security is not None:
             settings += self.security.settings(broker.node_id)
         command += [word for setting in settings for word in ("--set", setting)]
-        broker.start(command)
+        return broker.start(command)
 
-    def _wait_leader(self, timeout: float) -> str:
+    def _wait_leader(self, log_starts: dict[LocalBroker, int], timeout: float) -> str:
         from holdfast.cli.probe import leader_of
 
         deadline = time.monotonic() + timeout
@@ -159,6 +155,9 @@ class LocalBrokers:
             for broker in self.brokers:
                 if broker.pid() is None:
                     raise UnavailableError(f"broker {broker.node_id} ended: {_why(broker)}")
+                if broker in log_starts and not broker.has_logged(" is serving: ", log_starts[broker]):
+                    # Until the broker has its ports, an answer would come from another program.
+                    continue
                 certificate = None if self.security is None else self.security.admin
                 leader = leader_of(self.address_of(broker), 1.0, certificate)
                 if leader:
@@ -188,7 +187,8 @@ def _why(broker: LocalBroker) -> str:
     if f"[{PortInUseError.reason}]" in words:
         # What follows the semicolon tells of an option of `serve`.
         return (
-            f"{words.partition(';')[0]}; stop the process that uses the port, or run `holdfast up "
-            "--port PORT`"
+            f"{words.partition(';')[0]}; if you ran `holdfast up` in another folder, those brokers still "
+            "run, and `holdfast down` in that folder stops them; otherwise stop the process that uses the "
+            "port, or run `holdfast up --port PORT`"
         )
     return f"{words or 'it wrote nothing'} (its log: {broker.log})"

@@ -51,9 +51,8 @@ def start_console(brokers: LocalBrokers, started: Started, timeout: float) -> st
             # A console that has outlived all its brokers may know them by other ports.
             stop([console])
         if console.pid() is None:
-            logged = console.log.stat().st_size if console.log.exists() else 0
-            console.start(arguments)
-            _wait_until_logged(console, f"console: {url}", logged, timeout)
+            log_start = console.start(arguments)
+            _wait_until_logged(console, f"console: {url}", log_start, timeout)
     return url
 
 
@@ -68,7 +67,7 @@ def _console_of(brokers: LocalBrokers) -> Background:
 
 def _wait_until_logged(console: Background, line: str, since: int, timeout: float) -> None:
     deadline = time.monotonic() + timeout
-    while line.encode() not in console.log.read_bytes()[since:]:
+    while not console.has_logged(line, since):
         if console.pid() is None:
             # What follows the semicolon names an option of `holdfast console`.
             raise UnavailableError(f"{console.last_words().partition(';')[0]} (its log: {console.log})")
