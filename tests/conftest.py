@@ -51,15 +51,25 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     secure_mode.skip(config, items)
 
 
-@pytest.fixture(scope="session")
-def released_tree() -> Path:
-    """The source tree of the first release; ``chaos.released.environment`` makes a process use it."""
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    """Skip a test that needs a released commit which this checkout lacks. CI must have the history."""
     try:
-        return released.source()
+        return (yield)
     except released.MissingReleaseError as error:
         if "CI" in os.environ:
             raise
-        pytest.skip(f"no released brokers to test against: {error}")
+        pytest.skip(f"no release to test against: {error}")
+
+
+# Fixtures need released commits too.
+pytest_runtest_setup = pytest_runtest_call
+
+
+@pytest.fixture(scope="session")
+def released_tree() -> Path:
+    """The source tree of the first release; ``chaos.released.environment`` makes a process use it."""
+    return released.source()
 
 
 @pytest.fixture
