@@ -7,7 +7,7 @@ RUN python -m venv /opt/holdfast \
  && /opt/holdfast/bin/pip install -q --no-cache-dir --disable-pip-version-check -c constraints.txt pip setuptools \
  && python requirements.py pyproject.toml > requirements.txt \
  && /opt/holdfast/bin/pip install -q --no-cache-dir -c constraints.txt --build-constraint constraints.txt -r requirements.txt
-COPY README.md LICENSE ./
+COPY setup.py README.md LICENSE ./
 COPY storage storage
 COPY cluster cluster
 COPY rpc rpc

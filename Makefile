@@ -21,7 +21,7 @@ help: ### list the everyday targets
 help-all: help ## list the rarer targets too
 	$(call LIST,###)
 
-$(READY): pyproject.toml constraints.txt scripts/make-venv.sh
+$(READY): pyproject.toml setup.py constraints.txt scripts/make-venv.sh
 	@scripts/make-venv.sh "$(PYTHON)" $(VENV)
 	@touch $@
 

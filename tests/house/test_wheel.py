@@ -1,11 +1,8 @@
-"""The built wheel, installed into a clean environment, works.
-
-The linked folders (holdfast/storage -> ../storage) must arrive as real
-packages; some build tools drop them silently.
-"""
+"""Every way to install Holdfast gives the same files, and they work in a clean environment."""
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -18,6 +15,7 @@ import pytest
 from holdfast.chaos.ports import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
+LINKED = ("chaos", "cluster", "rpc", "storage")
 
 
 def _run(*command: str | Path, cwd: Path) -> str:
@@ -35,23 +33,50 @@ def _install(venv: Path, *arguments: str | Path) -> Path:
     return python
 
 
+def _copy_sources(folder: Path) -> Path:
+    """Copy what a build needs, because a build leaves files beside its sources."""
+    for name in ("holdfast", *LINKED):
+        shutil.copytree(
+            ROOT / name, folder / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__")
+        )
+    for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, folder)
+    return folder
+
+
+def _build_wheel(source: str | Path, out: Path) -> Path:
+    """Build the wheel that ``pip install SOURCE`` would install."""
+    offline = ("--no-deps", "--no-index", "--no-build-isolation", "--no-cache-dir")
+    _run(sys.executable, "-m", "pip", "wheel", "-q", *offline, source, cwd=out)
+    (built,) = out.glob("*.whl")
+    return built
+
+
+def _checksums(wheel: Path) -> dict[str, int]:
+    with zipfile.ZipFile(wheel) as archive:
+        return {each.filename: each.CRC for each in archive.infolist() if ".dist-info" not in each.filename}
+
+
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     out = tmp_path_factory.mktemp("wheel")
-    # A copy of what is tracked: the build leaves files beside its sources, and another build may run.
-    source = out / "source"
-    source.mkdir()
-    files = _run("git", "ls-files", "-z", cwd=ROOT).split("\0")
-    for name in filter(None, files):
-        origin, target = ROOT / name, source / name
-        target.parent.mkdir(parents=True, exist_ok=True)
-        if origin.is_symlink():
-            target.symlink_to(origin.readlink())
-        elif origin.is_file():
-            target.write_bytes(origin.read_bytes())
-    _run(sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", out, source, cwd=out)
-    (built,) = out.glob("*.whl")
-    return built
+    return _build_wheel(_copy_sources(out / "source"), out)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(not shutil.which("git"), reason="git makes the archive and serves the URL")
+def test_a_zip_archive_a_git_url_and_a_source_distribution_give_the_same_files(wheel, tmp_path):
+    source = _copy_sources(tmp_path / "source")
+    git = ("git", "-c", "user.name=test", "-c", "user.email=test@invalid", "-c", "commit.gpgsign=false")
+    for command in ("init", "add .", "commit -m sources", "archive --prefix=main/ -o ../main.zip HEAD"):
+        _run(*git, *command.split(), cwd=source)
+    _run(sys.executable, "-m", "build", "--sdist", "--no-isolation", "--outdir", tmp_path, cwd=source)
+    (sdist,) = tmp_path.glob("*.tar.gz")
+    for way in (tmp_path / "main.zip", f"git+{source.as_uri()}", sdist):
+        built = _build_wheel(way, tmp_path)
+        assert _checksums(built) == _checksums(wheel), way
+        built.unlink()
 
 
 @pytest.mark.slow
