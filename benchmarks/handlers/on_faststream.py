@@ -18,7 +18,9 @@ import msgspec
 from fast_depends.msgspec import MsgSpecSerializer
 from faststream.nats import JStream, NatsBroker
 from nats.aio.client import Client as Connection
+from nats.errors import NoRespondersError
 from nats.js.api import ConsumerInfo, StreamInfo
+from nats.js.errors import ServiceUnavailableError
 
 from benchmarks.handlers.measuring import Application
 from benchmarks.handlers.rows import Payment, Row
@@ -116,8 +118,8 @@ class _Application:
                 if replicas and replicas.leader == _FIRST_SERVER:
                     return True
                 await self._connection.request(f"$JS.API.{kind}.LEADER.STEPDOWN.{name}", request, timeout=1)
-            except TimeoutError:
-                pass  # No server answers during an election.
+            except (TimeoutError, NoRespondersError, ServiceUnavailableError):
+                pass  # These errors mean that an election is under way.
             return False
 
         await until(moved, 60, f"NATS: moving the leader of {name}")
