@@ -1,1 +1,1 @@
-"""A long run under retention: does anything grow, and do followers come back while it goes on?"""
+"""Runs every feature for a long time, to find what grows, stops or gets lost."""

@@ -20,7 +20,7 @@ class Panel:
     title: str
     unit: str
     lines: dict[str, Sequence[Point]]
-    gap_s: float = 15.0
+    gap_s: float = 25.0
 
 
 @dataclass(frozen=True, slots=True)

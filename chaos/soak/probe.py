@@ -1,10 +1,12 @@
-"""Looks at running brokers from outside: memory, disk, rows."""
+"""Looks at running brokers from outside: memory, disk, rows, threads, descriptors and metrics."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
@@ -17,11 +19,12 @@ from holdfast.errors import InternalError
 from holdfast.storage.port import Table
 
 MB = 1e6
+_TIMEOUT_S = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSample:
-    """One broker at one moment. Sizes in bytes; ``rows`` by table name."""
+    """One broker at one moment. Sizes in bytes; ``rows`` by table name; ``counts`` of other things."""
 
     rss_anon: int
     disk: int
@@ -33,6 +36,7 @@ class NodeSample:
     leads: bool
     cpu_s: float
     rows: dict[str, int] = field(default_factory=dict)
+    counts: dict[str, int] = field(default_factory=dict)
 
 
 def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
@@ -41,10 +45,11 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
     if not broker.running:
         return None
     try:
-        status = cluster.status(node_id, timeout=1.0)
+        status = cluster.status(node_id, timeout=_TIMEOUT_S)
         rss, cpu = broker.rss_anon_bytes(), cpu_seconds(broker.pid)
         disk, free_pages, rows = _tables(broker)
-    except (grpc.RpcError, OSError, lmdb.Error, InternalError):
+        counts = held_by(broker.pid) | {"metric series": _series(broker)}
+    except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
         return None  # going down, coming up, or swapping in a snapshot: the next sample will do
     return NodeSample(
         rss,
@@ -57,6 +62,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
         status.leader_id == node_id,
         cpu,
         rows,
+        counts,
     )
 
 
@@ -74,6 +80,25 @@ def cpu_seconds(pid: int) -> float:
     """Processor time a process has used so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def held_by(pid: int) -> dict[str, int]:
+    """Count the threads and the file descriptors of a process."""
+    return {
+        "threads": len(os.listdir(f"/proc/{pid}/task")),
+        "descriptors": len(os.listdir(f"/proc/{pid}/fd")),
+    }
+
+
+def files(folder: Path) -> int:
+    """Count the files below a folder."""
+    return sum(len(names) for _, _, names in os.walk(folder))
+
+
+def _series(broker: BrokerProcess) -> int:
+    with closing(HTTPConnection(broker.env["HOLDFAST_TELEMETRY_PROMETHEUS"], timeout=_TIMEOUT_S)) as page:
+        page.request("GET", "/metrics")
+        return sum(line.startswith(b"holdfast_") for line in page.getresponse())
 
 
 def _status_bytes(pid: int, name: str) -> int:

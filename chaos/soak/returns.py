@@ -13,7 +13,7 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.soak.probe import environment_of
 from holdfast.errors import DeadlineExceededError
 
-_POLL_S = 0.05
+_POLL_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ async def away_and_back(
 
 def _applied(cluster: LocalCluster, node: str) -> int | None:
     try:
-        return cluster.status(node, timeout=0.5).applied_index
+        return cluster.status(node, timeout=5.0).applied_index
     except grpc.RpcError:
         return None  # not serving yet
 
@@ -91,7 +91,7 @@ def _committed(cluster: LocalCluster, besides: str) -> int:
     for node in cluster.brokers:
         if node != besides:
             try:
-                known = max(known, cluster.status(node, timeout=1.0).commit_index)
+                known = max(known, cluster.status(node, timeout=5.0).commit_index)
             except grpc.RpcError:
                 continue  # one answer is enough
     return known

@@ -20,6 +20,9 @@ DISK_ALLOWANCE_MB = 32.0
 #: Rows that would pile up if something were never forgotten.
 _TABLES = tuple(table.value for table in Table if table is not Table.META)
 _OF_THE_LOG = ("journal", "index", "refs")
+#: How far each count of a broker may rise. The series of deleted names stay for two minutes, so their number
+#: follows the speed of the machine.
+_COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
 
 
 @dataclass
@@ -32,7 +35,8 @@ class Watch:
 
     nodes: dict[str, list[tuple[float, NodeSample]]] = field(default_factory=dict)
     client: list[Point] = field(default_factory=list)
-    remembered: list[Point] = field(default_factory=list)
+    #: The load generator's threads and descriptors, and the files of the archive and of the backup.
+    counts: dict[str, list[Point]] = field(default_factory=dict)
     published: list[Point] = field(default_factory=list)
     returns: list[Return] = field(default_factory=list)
     restarted: set[str] = field(default_factory=set)
@@ -54,10 +58,16 @@ class Watch:
     def rows(self, node: str, table: str) -> list[Point]:
         return [(t, float(s.rows[table])) for t, s in self.nodes[node]]
 
+    def count(self, node: str, name: str) -> list[Point]:
+        return [(t, float(s.counts[name])) for t, s in self.nodes[node]]
+
     def trends(self) -> dict[str, Trend]:
         """What is judged, by name. Memory, data and disk in MB; rows may grow by a tenth, or by 500."""
         found: dict[str, Trend] = {"client memory": judge([(t, v / MB) for t, v in self.client])}
+        found |= {name: judge(points, allowance=8) for name, points in self.counts.items()}
         for node in self.steady:
+            for name, allowance in _COUNT_ALLOWANCES.items():
+                found[f"{node} {name}"] = judge(self.count(node, name), allowance=allowance)
             found[f"{node} memory"] = judge(self.rss_mb(node))
             found[f"{node} data"] = judge([(t, s.used / MB) for t, s in self.nodes[node]])
             found[f"{node} disk"] = judge(self.disk_mb(node), allowance=DISK_ALLOWANCE_MB)
@@ -110,6 +120,11 @@ class Watch:
             Panel("Rows of the leader: log and indexes", "", {**leader_rows, "log length": base}),
             Panel("Rows of the leader: what groups, producers and topics hold", "", dict(small_rows)),
             Panel("Records acknowledged per second", "/s", {"acknowledged": rate}),
+            *(
+                Panel(name.capitalize(), "", {node: self.count(node, name) for node in self.nodes})
+                for name in _COUNT_ALLOWANCES
+            ),
+            Panel("Outside the brokers", "", dict(self.counts)),
         ]
 
     def marks(self) -> list[Mark]:

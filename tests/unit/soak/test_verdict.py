@@ -5,9 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import cast
 
-from holdfast.chaos.soak.__main__ import Soak, verdict
+from holdfast.chaos.soak.__main__ import verdict
 from holdfast.chaos.soak.ledger import Ledger
 from holdfast.chaos.soak.returns import Return
+from holdfast.chaos.soak.run import Soak
 from holdfast.chaos.soak.watch import Watch
 
 from .test_watch import watch
@@ -16,8 +17,12 @@ from .test_watch import watch
 def soak(seen: Watch, published: int = 1000) -> Soak:
     for wiped, by in ((False, "log"), (True, "snapshot")):
         seen.returns.append(Return("n3", 100.0, 10.0, wiped, by, 50, 0.5))
-    load = SimpleNamespace(ledger=Ledger(), published=published, unknown=0, short_lived=3, longest_gap=0.1)
-    return cast(Soak, SimpleNamespace(watch=seen, load=load, problems=[], seconds=1800.0, own_cpu=0.1))
+    load = SimpleNamespace(ledger=Ledger(), published=published, unknown=0, longest_gap=0.1)
+    routes = SimpleNamespace(name="routes", rounds=5, passed=5)
+    return cast(
+        Soak,
+        SimpleNamespace(watch=seen, load=load, activities=[routes], problems=[], seconds=1800.0, own_cpu=0.1),
+    )
 
 
 def test_a_steady_run_is_well() -> None:
@@ -43,3 +48,19 @@ def test_what_is_acknowledged_and_not_delivered_is_lost() -> None:
     line, _, well = verdict(run)
     assert not well
     assert " lost=1 " in line
+
+
+def test_an_activity_without_progress_fails_the_run() -> None:
+    run = soak(watch())
+    run.activities[0].passed = 0
+    _, notes, well = verdict(run)
+    assert not well
+    assert "PROBLEM routes made no progress" in notes
+
+
+def test_one_failed_round_fails_the_run() -> None:
+    run = soak(watch())
+    run.problems.append("routes, round 3: TimeoutError()")
+    line, _, well = verdict(run)
+    assert not well
+    assert " problems=1 " in line

@@ -17,13 +17,19 @@ def watch(growing: str = "") -> Watch:
             rows = {table.value: 1000 for table in Table}
             if growing in rows:
                 rows[growing] += t
+            counts = {"threads": 16, "descriptors": 40, "metric series": 900}
+            if growing in counts:
+                counts[growing] += counts[growing] * t // 300
             rss = 80_000_000 + (t * 20_000 if growing == "memory" and node == "n2" else 0)
             disk = 50_000_000 + (t * 40_000 if growing == "disk" else 0)
             used = 40_000_000 + (t * 10_000 if growing == "data" else 0)
             seen.note(
-                float(t), node, NodeSample(rss, disk, used, 10, 1, 100, 100, node == "n1", t * 0.1, rows)
+                float(t),
+                node,
+                NodeSample(rss, disk, used, 10, 1, 100, 100, node == "n1", t * 0.1, rows, counts),
             )
         seen.client.append((float(t), 25e6 + (t * 10_000 if growing == "client" else 0)))
+        seen.counts.setdefault("archive files", []).append((t, t // 60 if growing == "files" else 9))
         seen.published.append((float(t), t * 1000.0))
     seen.restarted.add("n3")
     return seen
@@ -43,6 +49,9 @@ def test_each_kind_of_growth_is_named() -> None:
     assert not_flat(watch("data")) == ["n1 data", "n2 data"]
     assert not_flat(watch("disk")) == ["n1 disk", "n2 disk"]
     assert not_flat(watch("producers")) == ["n1 rows of producers", "n2 rows of producers"]
+    assert not_flat(watch("files")) == ["archive files"]
+    for count in ("threads", "descriptors", "metric series"):
+        assert not_flat(watch(count)) == [f"n1 {count}", f"n2 {count}"]
 
 
 def test_every_table_of_the_state_is_watched() -> None:
