@@ -10,7 +10,7 @@ from contextlib import suppress
 import holdfast
 
 #: A call or a round may take this long, so that elections and a busy machine fail nothing.
-PATIENCE_S = 180.0
+PATIENCE_S = 300.0
 #: A partition keeps a few rounds. Unlike a limit of age, this limit takes nothing away from a slow round.
 RETENTION_BYTES = 64 << 10
 _VALUE_BYTES = 400

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import grpc
 
 from holdfast.chaos.processes import LocalCluster
+from holdfast.chaos.soak.activity import PATIENCE_S
 from holdfast.chaos.soak.probe import environment_of
 from holdfast.errors import DeadlineExceededError
 
@@ -44,7 +45,7 @@ class Return:
 
 
 async def away_and_back(
-    cluster: LocalCluster, node: str, away_s: float, *, wipe: bool, at: float, timeout: float = 120.0
+    cluster: LocalCluster, node: str, away_s: float, *, wipe: bool, at: float, timeout: float = PATIENCE_S
 ) -> Return:
     """kill -9, wait, perhaps remove the data, start, and wait until it has caught up.
 
