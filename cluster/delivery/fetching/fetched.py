@@ -53,6 +53,8 @@ class Fetched:
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
     #: The scan stopped because the budget for conditions gave it no more time.
     needs_budget: bool = False
+    #: Further records of a key wait for one of these.
+    has_backlog: bool = False
 
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
         self.whole.append((flow, slices))

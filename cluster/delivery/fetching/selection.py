@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from itertools import repeat, takewhile
+from itertools import islice, repeat, takewhile
 from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
@@ -131,6 +131,8 @@ class Selection:
         self._judging = False  # records of the current flow are judged before the cursor passes them
         self._end = 0  # the log end of the current flow
         self._lease = holder.lease + 1
+        #: A run stays below one call's share of the prefetch, so that the other calls find other keys.
+        self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()
         #: Stored batches of picks, for a client that takes no others.
         self._stored: dict[Columns, bytes] = {}
@@ -354,10 +356,12 @@ class Selection:
         picks: list[Pick] = []
         try:
             if isinstance(flow, FairFlow):
-                self._pick_in_turn(flow, picks)
+                self._add_runs(flow, picks, 0, self._pick_in_turn(flow, picks))
             elif isinstance(flow, KeyedFlow):
                 used = 0 if flow.next_ready() is None else self._pick_ready(flow, picks)
-                self._pick_fresh(flow, picks, used)
+                used = self._add_runs(flow, picks, 0, used)
+                ready = len(picks)
+                self._add_runs(flow, picks, ready, self._pick_fresh(flow, picks, used))
             else:
                 self._pick_returned(flow, picks)
         except (DamagedRowError, NotLoadedError):
@@ -378,6 +382,23 @@ class Selection:
         picks += found
         return size
 
+    def _add_runs(self, flow: KeyedFlow, picks: list[Pick], start: int, used: int) -> int:
+        """Pick the records that wait behind ``picks[start:]``, and return the bytes of all picks."""
+        backlogs = flow.backlogs(offset for offset, _ in picks[start:]) if self._holder.key_runs else []
+        self._fetched.has_backlog |= bool(backlogs)
+        definition = self._group.definition
+        # Records that only wait in a worker would use up these limits.
+        is_limited = definition.tenant_concurrency or definition.tenant_rate or definition.max_lease_ms
+        if is_limited or self._longest_run < 2:
+            return used
+        for queue_id in backlogs:
+            run = flow.extend_run(queue_id, partial(self._columns, flow), self._holder, self._lease)
+            run = islice(run, self._longest_run - 1)
+            while self._fits(picks, used) and (pick := next(run, None)):
+                picks.append(pick)
+                used += pick[1].size_of(pick[0] - pick[1].base)
+        return used
+
     def _pick_returned(self, flow: UnorderedFlow, picks: list[Pick]) -> None:
         """Pick short runs of released records; long or unread runs are left to ``_run``."""
         used = 0
@@ -391,8 +412,8 @@ class Selection:
             picks += found
             used += sum(columns.size_of(offset - columns.base) for offset, columns in found)
 
-    def _pick_fresh(self, flow: KeyedFlow, picks: list[Pick], used: int) -> None:
-        """Pick unread records from the cursor on, as far as their keys are free."""
+    def _pick_fresh(self, flow: KeyedFlow, picks: list[Pick], used: int) -> int:
+        """Pick unread records as far as their keys are free, and return the bytes of all picks."""
         while self._fits(picks, used) and self._looked_at < MOST_LOOKED_AT:
             at, room = flow.cursor, flow.room
             flow.at_end = at >= self._end
@@ -411,9 +432,10 @@ class Selection:
             picks += zip(offsets, repeat(columns))
             used += size
             self._looked_at += flow.cursor - at - len(offsets)
+        return used
 
-    def _pick_in_turn(self, flow: FairFlow, picks: list[Pick]) -> None:
-        """Pick waiting records, one per tenant in turn, and read on when they run out."""
+    def _pick_in_turn(self, flow: FairFlow, picks: list[Pick]) -> int:
+        """Pick waiting records, one per tenant in turn, reading on when they run out; return their bytes."""
         flow.limits.set_time(self._now)
         used = 0
         while self._fits(picks, used) and self._looked_at < MOST_LOOKED_AT:
@@ -443,6 +465,7 @@ class Selection:
                 stop = min(stop, flow.judged)
             flow.read_on(columns.tenants(flow.fair_by), stop)
             self._looked_at += _TENANT_LOOKS * (flow.cursor - at)
+        return used
 
     def _needs_judging(self, flow: Flow) -> bool:
         """Tell whether the record at the cursor must be judged first. Any group judges redriven copies."""

@@ -75,7 +75,8 @@ class Sending:
     def workload(self) -> Workload:
         """Return the workload of connected members, without transactions; safe from any thread."""
         at_most_once = self._state.definition.semantics == Semantics.AT_MOST_ONCE
-        return workload_of(list(self._by_holder), at_most_once=at_most_once)
+        flows = (partition.flow for partition in list(self._state.partitions.by_key.values()))
+        return workload_of(list(self._by_holder), flows, at_most_once=at_most_once)
 
     # -- what the scheduler asks --------------------------------------------
 

@@ -106,5 +106,6 @@ def _complete(stuck: Stuck, group: LiveGroup | None, ordered: FlowLag | None) ->
             queue = queues.queues.get(lease.queue_id) or ()
         else:
             queue = next((each for each in queues.queues.values() if each and each[0] == offset), ())
-        stuck = stuck._replace(held_up=len(queue) - (lease is None and bool(queue)))
+        in_run = 0 if lease is None else queues.shared.get(lease.queue_id, 0)
+        stuck = stuck._replace(held_up=in_run + len(queue) - (lease is None and bool(queue)))
     return stuck._replace(member=member)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 
 
@@ -22,13 +25,19 @@ class Workload(NamedTuple):
     busy: int = 0
 
 
-def workload_of(holders: Iterable[Holder], *, at_most_once: bool) -> Workload:
+def workload_of(holders: Iterable[Holder], flows: Iterable[Flow], *, at_most_once: bool) -> Workload:
     """Sum up the records in flight and the handlers of these members.
 
     Args:
         at_most_once: records are settled when they are sent, so a member that has enough of them is known by
             its credits only.
     """
+    behind = Counter[Holder]()  # A run of one key keeps only one handler busy.
+    for flow in flows:
+        if isinstance(flow, KeyedFlow) and (shared := flow.key_queues.shared):
+            holder_of = {queue_id: holder for holder, _, queue_id in list(flow.leases.held.values())}
+            for queue_id, holder in holder_of.items():
+                behind[holder.lender or holder] += shared.get(queue_id, 0)
     in_flight = handlers = busy = 0
     for holder in holders:
         in_flight += holder.in_flight
@@ -36,5 +45,5 @@ def workload_of(holders: Iterable[Holder], *, at_most_once: bool) -> Workload:
         if at_most_once:
             busy += holder.concurrency if holder.credits <= 0 else 0
         else:
-            busy += min(holder.in_flight, holder.concurrency)
+            busy += min(max(holder.in_flight - behind[holder], 0), holder.concurrency)
     return Workload(in_flight, handlers, busy)

@@ -50,6 +50,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         seat_ms: its partitions wait for it so long after its stream broke, at least; not after its goodbye.
         concurrency: handlers it runs at once.
         calls: how many calls they make up, if it handles batches; otherwise 0.
+        key_runs: it may be sent several records of a key in one delivery.
         lets_go: a partition moves away only after it has confirmed the hand-over.
         prefetch_bytes: see ``Load``; 0: any number.
         welcomed: it was in the group before its stream broke, and accepts changes made since.
@@ -72,6 +73,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     seat_ms: int = 0
     concurrency: int = 1
     calls: int = 0
+    key_runs: bool = False
     credits: int = 0
     prefetch_bytes: int = 0
     holding: tuple[Held, ...] = ()
@@ -150,6 +152,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         grace_ms=start.static_grace_ms if start.HasField("static_grace_ms") else None,
         concurrency=max(start.concurrency, 1),
         calls=min(start.calls, start.concurrency),
+        key_runs=start.key_runs,
         credits=start.credits,
         prefetch_bytes=start.prefetch_bytes,
         holding=_holding(start),

@@ -59,6 +59,7 @@ class Session:
             concurrency=hello.concurrency,
             whole_only=not hello.protocol,
             settles_whole=hello.by_calls,
+            key_runs=hello.key_runs,
             load=Load(hello.prefetch_bytes, hello.concurrency),
             share=RetryShare(hello.calls or hello.concurrency, is_handler=hello.own_topics is not None),
         )

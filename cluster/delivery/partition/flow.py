@@ -112,7 +112,7 @@ class Flow(FlowRows):
             return Nacked(refused=self._refused(offset, offset + 1, lease, holder))
         it = ended[0]
         self._forget_extension(it)
-        if self._is_ghost(it) or (releases and not self._goes_round(holder, offset)):
+        if self._is_ghost(it) or (releases and not self._goes_round(it)):
             self._again([it])
             return Nacked()
         return Nacked(charge=self.charge_lease(it))
@@ -392,11 +392,11 @@ class Flow(FlowRows):
             marked.update(offset for offset in _within(it, self._extended) if self._extended[offset] > now)
         return sorted(marked)
 
-    def _goes_round(self, holder: Holder, offset: int) -> bool:
+    def _goes_round(self, it: Lease) -> bool:
         """Count a release, and tell whether this session has released the record too often."""
-        by, times = self._releases.get(offset, (holder, 0))
-        times = times + 1 if by is holder else 1
-        self._releases[offset] = (holder, times)
+        by, times = self._releases.get(it.first, (it.holder, 0))
+        times = times + 1 if by is it.holder else 1
+        self._releases[it.first] = (it.holder, times)
         return times >= MOST_RELEASES
 
     def _refuse(self, ranges: Iterator[Range], end: int, lease: int, holder: Holder) -> list[Refused]:
@@ -442,7 +442,7 @@ def suspects_of(holder: Holder, flows: Iterable[Flow]) -> dict[PartitionKey, set
     """
     if holder.whole_only:
         return {}
-    known = list(flows)
+    known = sorted(flows, key=lambda flow: (flow.topic, flow.key[1]))  # Handlers begin a delivery so.
     held = [(number, flow.suspected(holder)) for number, flow in enumerate(known)]
     found: dict[PartitionKey, set[int]] = {}
     begun = holder.in_flight if holder.settles_whole else holder.concurrency

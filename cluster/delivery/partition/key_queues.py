@@ -4,7 +4,7 @@ A queue holds the records of one key that are handled one at a time. It is
 
 =======  =============================================  =====================================
 free     nothing of it is out                           not in ``queues``
-held     one record of it is leased                     until that lease ends, however it does
+held     one record of it is leased, or a run of them   until all these leases have ended
 waiting  its first record failed, and is not due        until that goes out, or is settled
 ready    its first record may go out                    until somebody takes it
 =======  =============================================  =====================================
@@ -15,6 +15,7 @@ Nothing but the end of a lease frees a held queue: not a floor that passes, not 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
 
@@ -37,8 +38,8 @@ class KeyQueues:
         self.ready: deque[int] = deque()
         #: Queues whose first record failed and is not leased, with that record's offset.
         self.waiting: dict[int, int] = {}
-        #: Queues in which reconnected members hold more than one record, with the number of extra records.
-        #: The acks of all but the last were sent on streams that broke.
+        #: Queues with more than one leased record, with the number of extra records. These belong to a run,
+        #: or reconnected members have claimed them because their acks were sent on streams that broke.
         self.shared: dict[int, int] = {}
 
     def hold(self, queue_id: int) -> None:
@@ -54,10 +55,8 @@ class KeyQueues:
             if len(queue) == _SHORT and isinstance(queue, list):
                 self.queues[queue_id] = queue = deque(queue)
             queue.append(offset)
-        elif offset < queue[0]:
-            queue.insert(0, offset)
-        else:
-            self.queues[queue_id] = sorted({*queue, offset})
+        elif queue[place := bisect_left(queue, offset)] != offset:
+            queue.insert(place, offset)
 
     def wait(self, queue_id: int, offset: int) -> None:
         """Make a free queue wait for the retry of a failed record."""

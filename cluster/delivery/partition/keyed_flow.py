@@ -1,9 +1,9 @@
-"""Delivers a partition ordered by key: each key has a queue, and one leased record at a time."""
+"""Delivers a partition ordered by key: each key has a queue, and one leased record or run at a time."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import repeat
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
@@ -94,6 +94,23 @@ class KeyedFlow(Flow):
             used += columns.size_of(offset - columns.base)
         holder.in_flight += len(picked)
         return picked, used
+
+    def backlogs(self, offsets: Iterable[int]) -> list[int]:
+        """Return the ids of the queues in which records wait behind these leased first attempts."""
+        held, queues = self.leases.held, self.key_queues.queues
+        return [held[at][2] for at in offsets if queues.get(held[at][2]) and at not in self.retrying]
+
+    def extend_run(
+        self, queue_id: int, find: Callable[[int], Columns], holder: Holder, lease: int
+    ) -> Iterator[tuple[int, Columns]]:
+        """Lease a key's next first attempts as the caller iterates. ``lease`` must hold the key already."""
+        columns: Columns | None = None
+        while (queue := self.key_queues.queues[queue_id]) and not self.has_begun(offset := queue[0]):
+            if columns is None or offset >= columns.end:
+                columns = find(offset)
+            self._share_queue(queue_id)
+            self.leases.add(holder, self.key_queues.take(queue_id), lease, queue_id)
+            yield offset, columns
 
     def meet(self, columns: Columns, offset: int) -> int:
         """Return the key queue id of a record that is about to be leased."""
@@ -199,8 +216,8 @@ class KeyedFlow(Flow):
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
         """Settle records as ``Flow.settle`` does, but without an object per record in the common case."""
         held, queues = self.leases.held, self.key_queues.queues
-        known = self._ghosts or self._claimed or self.key_queues.shared
-        plain = not (known or self._extended or self._releases)
+        shared = self.key_queues.shared
+        plain = not (self._ghosts or self._claimed or self._extended or self._releases)
         floor, retrying = self.window.floor, len(self.retrying) > 0
         done: list[int] = []
         rest: list[Range] = []
@@ -222,7 +239,7 @@ class KeyedFlow(Flow):
                 if retrying and offset in self.retrying:
                     self.retrying.drop(offset)
                 if queue_id:
-                    if queues[queue_id] is None:
+                    if queues[queue_id] is None and queue_id not in shared:
                         del queues[queue_id]
                     else:
                         self.open_queue(queue_id)
@@ -245,8 +262,17 @@ class KeyedFlow(Flow):
         return super().idle and not self.returned and not self.key_queues.ready
 
     def suspected(self, holder: Holder) -> list[Lease]:
-        """Return all valid leases of ``holder``, since each of its records is first in its queue."""
-        return [it for it in self.leases.of(holder) if not self._is_ghost(it)]
+        """Return the valid leases of ``holder``, except those that wait behind a record of their key."""
+        own = [it for it in self.leases if holder in (it.holder, it.holder.lender)]
+        own.sort(key=lambda it: it.first)
+        firsts = {it.queue_id: it for it in reversed(own)}
+        begun = (it for it in own if not it.queue_id or firsts[it.queue_id] is it)
+        return [it for it in begun if it.holder is holder and not self._is_ghost(it)]
+
+    def _goes_round(self, it: Lease) -> bool:
+        # The rest of a run comes back whenever an earlier record fails, which is not its fault.
+        queue = self.key_queues.queues.get(it.queue_id)
+        return not (queue and queue[0] < it.first) and super()._goes_round(it)
 
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
         """Return the earliest suspect that is due, or None; any member may take it."""

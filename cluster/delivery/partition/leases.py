@@ -72,6 +72,8 @@ class Holder:
     whole_only: bool = False
     #: It settles a delivery as a whole, so any record of it may be to blame when it dies.
     settles_whole: bool = False
+    #: It may be sent several records of a key in one delivery.
+    key_runs: bool = False
     #: Its stream has ended, or it wants no more.
     gone: bool = False
     #: It stands for a transaction of this member: nothing but its outcome ends its leases.
