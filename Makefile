@@ -8,7 +8,8 @@ READY := $(VENV)/.ready
 JOBS ?= 2
 PYTEST_ARGS ?=
 # `make test-slow` repeats these on secure brokers: publishing, erases, groups, replays, transactions, a lost leader.
-SECURE_SAMPLE := $(addprefix tests/integration/test_,broker.py erase.py groups.py replay.py sdk.py transact.py)
+SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase.py tests/groups/e2e/test_groups.py \
+  tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
 .PHONY: help help-all screenshots demo sim sim-sabotages drill drills test test-slow test-secure check types types-macos types-windows format generate proto bench compose-test soak clean
@@ -45,7 +46,7 @@ test-slow: $(READY) ## all other tests, and some tests again on secure brokers
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(JOBS) $(SECURE_SAMPLE))
 
 test-secure: $(READY) ### the tests of real brokers, with certificates and permissions for all
-	$(BIN)/python -m pytest --secure -n $(JOBS) $(PYTEST_ARGS) tests/integration tests/cluster
+	$(BIN)/python -m pytest --secure -n $(JOBS) $(PYTEST_ARGS) tests/*/e2e
 
 check: $(READY) ## lint, format, types (also for macOS and Windows), import rules, generated code
 	$(BIN)/ruff check .

@@ -1,7 +1,7 @@
 """Makes a data directory as a commit writes it, and packs it for tests: ``keep_data.py COMMIT FILE.tar.xz``.
 
-Every release has to open it, see ``tests/integration/test_kept_data.py``. The broker is killed in the end, so
-that its write-ahead log holds what a start has to take from there.
+Every release has to open it, see ``tests/upgrades/e2e/test_kept_data.py``. The broker is killed in the end,
+so that its write-ahead log holds what a start has to take from there.
 """
 
 from __future__ import annotations

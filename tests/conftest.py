@@ -12,7 +12,10 @@ from hypothesis import HealthCheck, settings
 from holdfast.chaos import released
 from holdfast.common.contexts import ContextFile
 
-from . import secure_mode, stalls
+from .support import secure_mode, stalls
+
+pytest_plugins = ["tests.support.shell", "tests.support.testbus"]
+pytest.register_assert_rewrite("tests.support.live_model", "tests.support.upgrading")
 
 # Two busy cores may be slow at any moment: time says nothing about an example. A failure prints the
 # example and how to reproduce it; pytest-timeout still ends what hangs.

@@ -1,8 +1,8 @@
 """What is wrong with PySyncObj 0.3.17, where each fault is cured, and a switch for each safety cure.
 
 All switches are on, always, in production. The simulator turns one off to show that its checks find the
-fault: a checker is trusted only after it has caught a planted bug. ``tests/faults`` shows each fault on the
-stock classes, and that ours have it no more. Comments in this folder name faults by these numbers:
+fault: a checker is trusted only after it has caught a planted bug. ``tests/raft/faults`` shows each fault on
+the stock classes, and that ours have it no more. Comments in this folder name faults by these numbers:
 
 1.  An append truncates everything behind its ``prev``, even an empty or an old one: ``inbound.examine``, and
     our own ack instead of the library's.

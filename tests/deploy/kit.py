@@ -11,7 +11,7 @@ from pathlib import Path
 import grpc
 
 from holdfast.cli.probe import serving
-from tests.waiting import eventually_sync
+from tests.support.waiting import eventually_sync
 
 ROOT = Path(__file__).parents[2]
 

@@ -10,8 +10,8 @@ import pytest
 
 import holdfast
 from holdfast.chaos.ports import free_ports
-from tests.integration.brokers import three
-from tests.nginx import needs_nginx, running_nginx
+from tests.support.brokers import three
+from tests.support.nginx import needs_nginx, running_nginx
 
 SETTINGS = (Path(__file__).parents[2] / "deploy/nginx/holdfast.conf").read_text()
 

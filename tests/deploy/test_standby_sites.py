@@ -10,7 +10,7 @@ import pytest
 import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
-from tests.waiting import eventually_sync
+from tests.support.waiting import eventually_sync
 
 from .kit import Process
 from .test_kubernetes import five_pods, lose_volumes, pods, start  # noqa: F401

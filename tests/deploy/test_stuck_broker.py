@@ -10,7 +10,7 @@ import pytest
 import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.probe import leader_of
-from tests.waiting import eventually_sync
+from tests.support.waiting import eventually_sync
 
 from .kit import Process
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import holdfast
-from tests.waiting import eventually_sync
+from tests.support.waiting import eventually_sync
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 

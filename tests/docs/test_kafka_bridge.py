@@ -14,7 +14,7 @@ import pytest
 import holdfast
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.run import run
-from tests.waiting import eventually_sync
+from tests.support.waiting import eventually_sync
 
 BRIDGE = str(Path(__file__).resolve().parents[2] / "examples" / "kafka_bridge.py")
 COUNT = 3000

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.clocks import in_virtual_time
-from tests.waiting import eventually, eventually_sync
+from tests.support.clocks import in_virtual_time
+from tests.support.waiting import eventually, eventually_sync
 
 BUSY_TEST = """
 import time
@@ -38,7 +38,16 @@ def test_eventually_sync_does_the_same():
 @pytest.mark.slow
 def test_stalls_reach_the_workers_of_xdist(tmp_path):
     (tmp_path / "test_busy.py").write_text(BUSY_TEST)
-    options = ["--disable-plugin-autoload", "-p", "xdist", "-p", "tests.stalls", "-n1", "-rP", "--stall=7"]
+    options = [
+        "--disable-plugin-autoload",
+        "-p",
+        "xdist",
+        "-p",
+        "tests.support.stalls",
+        "-n1",
+        "-rP",
+        "--stall=7",
+    ]
     output = subprocess.check_output(
         [sys.executable, "-m", "pytest", *options, tmp_path], cwd=Path(__file__).parents[2], text=True
     )

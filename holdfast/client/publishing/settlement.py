@@ -1,7 +1,7 @@
 """What becomes of batches under way: answers, refusals, broken streams, deadlines. No I/O.
 
 Records are stored exactly once and in order, because of these rules (each has a test that fails without it,
-in ``tests/unit/client/publishing/test_batcher_model.py``). A producer has a random id, and per
+in ``tests/publishing/client/test_batcher_model.py``). A producer has a random id, and per
 partition an epoch and a sequence.
 
 1. Per partition, batches leave, are repeated and are settled in order, at most 8 under way: what a broker

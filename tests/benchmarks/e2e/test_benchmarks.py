@@ -1,0 +1,36 @@
+"""Every benchmark runs to its end at a tiny size."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from benchmarks.__main__ import BENCHMARKS
+
+ROOT = Path(__file__).resolve().parents[3]
+
+#: These benchmarks start processes for each of their parts, so the test runs only some parts.
+PARTS = {
+    "compare": ["--systems=holdfast", "--workloads=sequential"],
+    "check": ["--only", "live-groups"],
+    "handlers": ["--alone", "--only", "once-by-key", "latency"],
+    "smoke": ["--only=sdk"],
+    "growth": ["--only=partitions", "--seconds=0.05"],
+    "limits": ["--only=failover"],
+    "costly-conditions": ["--only=small lists"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("benchmarks choose their own security")
+@pytest.mark.parametrize("name", BENCHMARKS)
+def test_it_prints_figures(name, request):
+    if name in ("limits", "timeline") and "CI" in os.environ:
+        pytest.skip("the profilers start too many processes for CI's time limit")
+    if name in ("check", "delivery"):
+        request.getfixturevalue("released_tree")
+    command = [sys.executable, "-m", "benchmarks", name, "--quick", *PARTS.get(name, ())]
+    assert re.search(r"\d", subprocess.check_output(command, cwd=ROOT, text=True))

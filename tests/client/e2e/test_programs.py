@@ -1,0 +1,283 @@
+"""Whole programs with clients: what they leave behind when they end, fork, or make one for each call."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Callable
+
+import pytest
+
+import holdfast
+from tests.support.shell import QUIET_FORKS, environment
+
+Program = Callable[..., "subprocess.CompletedProcess[str]"]
+
+
+@pytest.fixture
+def program(endpoint: str) -> Program:
+    """Runs a program that finds its broker's address in ``A``."""
+
+    def run(code: str, **more: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [
+                sys.executable,
+                *QUIET_FORKS,
+                "-c",
+                f"import asyncio, os, sys, holdfast\nA = {endpoint!r}\n{code}",
+            ],
+            env=environment(endpoint) | more,
+            capture_output=True,
+            text=True,
+            timeout=100,
+            check=False,
+        )
+
+    return run
+
+
+def stored(endpoint: str, topic: str) -> list[bytes]:
+    with holdfast.connect_sync(endpoint) as bus:
+        return sorted(record.value for record in bus.replay(topic, linearizable=True))
+
+
+# -- the end of a program ---------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_what_was_sent_arrives_when_a_program_ends_without_closing(program: Program, endpoint: str) -> None:
+    done = program("""
+bus = holdfast.connect_sync(A)
+bus.create_topic("unclosed")
+for _ in range(2000):
+    bus.send("unclosed", b"x")
+sys.exit(3)
+""")
+    assert (done.returncode, done.stderr) == (3, "")
+    assert len(stored(endpoint, "unclosed")) == 2000
+
+
+def test_the_number_lost_is_told_when_the_event_loop_has_ended(program: Program) -> None:
+    done = program("""
+async def main():
+    bus = await holdfast.connect(A).start()
+    await bus.create_topic("lost")
+    for _ in range(2000):
+        bus.send("lost", b"x")
+asyncio.run(main())
+""")
+    assert done.returncode == 0
+    assert "2000 records are not acknowledged and may be lost" in done.stderr
+
+
+@pytest.mark.slow
+def test_a_program_ends_soon_when_the_cluster_is_away(program: Program) -> None:
+    done = program("""
+from holdfast.chaos.processes import LocalCluster
+import pathlib, tempfile, time
+with tempfile.TemporaryDirectory() as folder, LocalCluster(pathlib.Path(folder), size=1) as cluster:
+    bus = holdfast.connect_sync(cluster.endpoints[0])
+    bus.create_topic("t")
+began = time.monotonic()
+for _ in range(10):
+    bus.send("t", b"x")
+import atexit
+atexit._run_exitfuncs()
+print(time.monotonic() - began)
+""")
+    assert "10 records are not acknowledged and may be lost, for the program ended" in done.stderr
+    assert float(done.stdout) < 20  # and not delivery_timeout
+
+
+# -- forks ------------------------------------------------------------------------------
+
+FORK = """
+import multiprocessing
+def child(name):
+    with holdfast.connect_sync(A) as own:
+        own.publish("{topic}", b"own " + name)
+    if {inherited}:
+        bus.publish("{topic}", b"inherited " + name)
+def fork():
+    context = multiprocessing.get_context("fork")
+    children = [context.Process(target=child, args=(b"%d" % n,)) for n in range(2)]
+    for each in children:
+        each.start()
+    for each in children:
+        each.join(60)
+    print([each.exitcode for each in children])
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", ["open", "closed"])
+def test_forks_of_a_process_with_a_client_have_clients(program: Program, endpoint: str, state: str) -> None:
+    topic = f"forked-{state}"
+    done = program(
+        FORK.format(topic=topic, inherited=state == "open")
+        + f"""
+bus = holdfast.connect_sync(A)
+bus.create_topic("{topic}")
+bus.publish("{topic}", b"parent")
+if "{state}" == "closed":
+    bus.close()
+fork()
+with bus:
+    bus.publish("{topic}", b"parent")
+"""
+    )
+    assert (done.stdout, done.stderr) == ("[0, 0]\n", "")
+    inherited = [b"inherited 0", b"inherited 1"] if state == "open" else []
+    assert stored(endpoint, topic) == [*inherited, b"own 0", b"own 1", b"parent", b"parent"]
+
+
+def test_a_fork_that_cannot_have_a_client_is_told_what_to_do(program: Program) -> None:
+    done = program(
+        FORK.format(topic="t", inherited=False)
+        + """
+async def main():
+    async with holdfast.connect(A) as bus:
+        fork()
+        print((await bus.status()).role)
+asyncio.run(main())
+"""
+    )
+    assert done.stdout == "[1, 1]\nleader\n"
+    assert done.stderr.count("FailedPreconditionError: this process was forked while a Holdfast client") == 2
+
+
+@pytest.mark.slow
+def test_a_process_pool_works_beside_an_open_client(program: Program) -> None:
+    """A child reuses or unmaps the stacks of its parent's threads, and gRPC points into its poller's."""
+    done = program(
+        """
+import gc, grpc, threading, time
+async def main():
+    statuses = []
+    async with holdfast.connect(A) as bus:
+        await bus.create_topic("beside")
+        for _ in range(30):
+            threading.Thread(target=threading.Event().wait, daemon=True).start()
+        for _ in range(20):
+            publishing = bus.publish("beside", b"x")
+            await asyncio.sleep(0)
+            child = os.fork()
+            if not child:
+                threading.Thread().start()
+                gc.collect()
+                time.sleep(0.1)
+                os._exit(0)
+            statuses.append((await asyncio.to_thread(os.waitpid, child, 0))[1])
+            await publishing
+    print(set(statuses))
+asyncio.run(main())
+""",
+        GRPC_VERBOSITY="ERROR",
+    )
+    assert (done.stdout, done.stderr) == ("{0}\n", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("imports", ["holdfast.client, grpc", "grpc, holdfast.client"])
+def test_forks_can_use_the_channel_of_another_library(program: Program, imports: str) -> None:
+    done = program(f"""
+import {imports}, signal
+check = grpc.insecure_channel(A).unary_unary("/grpc.health.v1.Health/Check")
+with holdfast.connect_sync(A) as bus:
+    for _ in range(3):
+        bus.status()
+        if not os.fork():
+            signal.alarm(30)
+            check(b"", wait_for_ready=True)
+            bus.status()
+            os._exit(0)
+        print(os.wait()[1])
+""")
+    assert done.stdout == "0\n0\n0\n", done.stderr
+
+
+# -- gevent -----------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preload", [True, False])
+def test_greenlets_publish_side_by_side(program: Program, endpoint: str, preload: bool) -> None:
+    steps = ["from gevent import monkey; monkey.patch_all()", "bus = holdfast.connect_sync(A, lazy=True)"]
+    topic = f"green-{preload}"
+    done = program(
+        "\n".join(steps[::-1] if preload else steps)
+        + f"""
+import gevent
+def publish():
+    bus.create_topic("{topic}", if_not_exists=True)
+    bus.publish("{topic}", b"x")
+    assert asyncio._get_running_loop() is None
+gevent.joinall([gevent.spawn(publish) for _ in range(50)], raise_error=True)
+# The replay ends only if another greenlet can publish while it waits.
+gevent.spawn(bus.publish, "{topic}", b"y")
+assert b"y" in (record.value for record in bus.replay("{topic}", follow=True))
+if not (child := os.fork()):
+    bus.publish("{topic}", b"child")
+    os._exit(0)
+os.waitpid(child, 0)
+bus.send("{topic}", b"z")
+"""
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+    assert stored(endpoint, topic) == [b"child", *[b"x"] * 50, b"y", b"z"]
+
+
+# -- a client for each call -------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["threaded", "asyncio.run"])
+def test_a_client_for_each_call_leaves_nothing_behind(program: Program, kind: str) -> None:
+    """Not even garbage: gRPC would see the event loops of all clients so far, and keep them."""
+    done = program(f"""
+import gc, threading
+from holdfast.client.process import poller
+async def publish():
+    async with holdfast.connect(A) as bus:
+        await bus.create_topic("each", if_not_exists=True)
+        await bus.publish("each", b"x")
+def call():
+    if "{kind}" == "asyncio.run":
+        asyncio.run(publish())
+    else:
+        with holdfast.connect_sync(A) as bus:
+            bus.create_topic("each", if_not_exists=True)
+            bus.publish("each", b"x")
+gc.disable()
+for _ in range(20):
+    call()
+    poller._Poller.latest.join(30)  # It ends a moment later.
+    assert not poller.is_running()
+    assert threading.active_count() == 1, threading.enumerate()
+""")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
+def test_without_fork_handlers_the_poller_needs_no_call_into_libc(program: Program, monkeypatch) -> None:
+    monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")
+    done = program("""
+from holdfast.client.process import poller
+del poller.ctypes
+holdfast.connect_sync(A).close()
+""")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
+def test_short_event_loops_beside_a_synchronous_client_log_nothing(program: Program) -> None:
+    done = program("""
+async def publish():
+    async with holdfast.connect(A) as bus:
+        await bus.publish("short", b"x")
+with holdfast.connect_sync(A) as bus:
+    bus.create_topic("short")
+    for _ in range(50):
+        asyncio.run(publish())
+""")
+    assert (done.returncode, done.stderr) == (0, "")

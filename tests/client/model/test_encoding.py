@@ -1,0 +1,199 @@
+"""What is published comes back as it was to a handler that takes its type."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import sqlite3
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import Any, NamedTuple
+from uuid import UUID
+
+import msgspec
+import pydantic
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import holdfast
+from holdfast.client.model.encoding import to_value, to_values
+from holdfast.client.model.payloads import decoder_for
+from holdfast.errors import InvalidArgumentError
+from holdfast.outbox import SqliteOutbox
+from tests.support.fake_bus import FakeCluster
+
+
+class Colour(enum.StrEnum):
+    RED = "red"
+
+
+class Struct(msgspec.Struct, rename="camel", tag=True):
+    order_id: int
+    at: datetime
+
+
+@dataclasses.dataclass
+class Plain:
+    id: UUID
+    price: Decimal
+    colour: Colour = Colour.RED
+    wait: timedelta = timedelta(hours=1)
+    raw: bytes = b"\xff"
+
+
+class Model(pydantic.BaseModel):
+    order_id: int = pydantic.Field(alias="orderId")
+    paid: datetime | None = None
+
+
+@pydantic.dataclasses.dataclass
+class Checked:
+    order_id: int = pydantic.Field(alias="orderId", gt=0)
+
+
+@dataclasses.dataclass
+class Holds:
+    """Handlers leave it to pydantic, which writes bytes as text and not in base64."""
+
+    models: list[Model]
+    raw: bytes = b"text"
+
+
+class Point(NamedTuple):
+    x: int
+    y: int
+
+
+class Money(float):
+    """As numpy's numbers are: not quite those of Python."""
+
+
+NOON = datetime(2030, 5, 1, 12, tzinfo=UTC)
+ONE = UUID(int=1)
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b"\xff\x00",
+        "ä",
+        {"id": 1, "tags": ["a", None]},
+        [1, 2],
+        7,
+        Colour.RED,
+        NOON,
+        Struct(1, NOON),
+        Plain(ONE, Decimal("1.10")),
+        Model(orderId=1, paid=NOON),
+        Checked(orderId=1),
+        Holds([Model(orderId=1)]),
+        Point(1, 2),
+    ],
+)
+def test_handlers_are_called_with_what_was_published(payload: Any) -> None:
+    decoded = decoder_for(type(payload))(to_value(payload))
+    assert decoded == payload
+    assert type(decoded) is type(payload)
+
+
+@pytest.mark.slow
+@given(
+    st.recursive(
+        st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False) | st.text(),
+        lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
+    ).map(lambda held: {"held": held})
+)
+def test_any_json_comes_back(payload: dict[str, Any]) -> None:
+    payload = msgspec.json.decode(msgspec.json.encode(payload))  # infinity is null in JSON
+    assert decoder_for(dict)(to_value(payload)) == payload
+
+
+def test_objects_within_others() -> None:
+    held = {"model": Model(orderId=1), "price": Money(1.5), "url": pydantic.AnyUrl("https://a.example/")}
+    assert decoder_for(dict)(to_value(held)) == {
+        "model": {"orderId": 1, "paid": None},
+        "price": 1.5,
+        "url": "https://a.example/",
+    }
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (None, "None"),
+        (object(), "object, has no form in JSON"),
+        ({"a": {1j}}, "complex is not supported"),
+        ({"price": float("nan")}, "not finite"),
+        (Point(1, float("inf")), "not finite"),
+        ([{"held": pydantic.RootModel[float](float("nan"))}], "not finite"),
+        ((n for n in range(3)), "generator"),
+        ("\ud800", "Unicode"),
+        (holdfast.Record("t", 0, 0, b"k", b"v", 0, 0), "whole Record"),
+    ],
+)
+def test_values_that_no_handler_could_take(value: Any, text: str) -> None:
+    with pytest.raises(InvalidArgumentError, match=text) as caught:
+        to_value(value)
+    assert caught.value.metadata == {"field": "value"}
+
+
+def test_a_list_that_holds_itself() -> None:
+    endless: list[Any] = []
+    endless.append(endless)
+    with pytest.raises(InvalidArgumentError):
+        to_value(endless)
+
+
+@pytest.mark.parametrize("one", [b"ab", "ab", {"id": 1}, Model(orderId=1), Point(1, 2), Struct(1, NOON), 5])
+def test_one_value_is_not_taken_for_many(one: Any) -> None:
+    with pytest.raises(InvalidArgumentError, match="sequence"):
+        to_values(one)
+
+
+def test_many_values() -> None:
+    same = [b"a", b"b"]
+    assert to_values(same) is same
+    assert to_values({"id": n} for n in range(2)) == [b'{"id":0}', b'{"id":1}']
+
+
+async def test_every_call_of_the_client_encodes() -> None:
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
+        await bus.create_topic("t")
+        await bus.publish("t", {"n": 1})
+        await bus.publish("t", {"n": 2}, idempotency_key="2")
+        bus.send("t", Model(orderId=3))
+        await bus.flush()
+        await bus.publish_many("t", [Point(4, 4), "5", b"6"])
+        (log,) = cluster.values("t")
+        assert log == [b'{"n":1}', b'{"n":2}', b'{"orderId":3,"paid":null}', b"[4,4]", b"5", b"6"]
+
+
+async def test_every_call_of_the_synchronous_client_encodes() -> None:
+    async with FakeCluster(1) as cluster:
+
+        def work() -> None:
+            with holdfast.connect_sync(cluster.endpoints) as bus:
+                bus.create_topic("t")
+                bus.publish("t", {"n": 1})
+                order = {"n": 2}
+                bus.send("t", order)
+                order["n"] = 0  # what was sent is what it was
+                with pytest.raises(InvalidArgumentError):
+                    bus.send("t", object())
+                bus.publish_many("t", [{"n": 3}])
+
+        import asyncio
+
+        await asyncio.to_thread(work)
+        assert cluster.values("t") == [[b'{"n":1}', b'{"n":2}', b'{"n":3}']]
+
+
+def test_an_outbox_encodes() -> None:
+    connection = sqlite3.connect(":memory:")
+    outbox = SqliteOutbox()
+    outbox.create(connection)
+    outbox.put(connection, "orders", {"id": 1})
+    (row,) = outbox.take(connection, 10, ())
+    assert row.value == b'{"id":1}'
+    connection.close()

@@ -1,0 +1,69 @@
+"""The pages of a secure cluster ask for a token, and offer only what its identity may do."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from holdfast import GroupDefinition, Retry
+from holdfast.rpc.node.caller import Port
+from tests.support.console import serve
+from tests.support.secure_clients import secured
+
+pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
+
+#: Each page, with what only the administrator finds on it.
+OFFERS = {
+    "/": ["token of ben"],
+    "/topics": ["salaries"],
+    "/topics/orders": ["Publish a record"],
+    "/topics/orders/0/0": ["Publish again"],
+    "/groups/billing": ["/move", "/replay", "/parked"],
+    "/dead-letters/dead": ["/redrive", "/discard"],
+    "/dead-letters/dead/0/0": ["/redrive", "/discard"],
+    "/routing": ["salaries"],
+    "/routing/timers": ["/cancel"],
+    "/cluster/access": [">ben<"],
+    "/cluster/audit": ["create topic"],
+}
+
+
+async def test_pages_ask_for_a_token_and_offer_only_what_it_allows(tmp_path):
+    async with secured(tmp_path) as cluster:
+        bus = cluster.admin
+        await cluster.topics("orders", "dead", "salaries")
+        await bus.publish_many("orders", [b"1", b"2"])
+        await bus.publish_later("orders", b"3", delay=3600)
+        definition = GroupDefinition(
+            topics=["orders"], ordering="none", retry=Retry(attempts=2), dead_letter="dead"
+        )
+        async with bus.join("billing", definition) as member:
+            records = aiter(member)
+            await (await anext(records)).park(error="wait")
+            await (await anext(records)).reject("bad")
+        for name in ("orders", "dead", "group:billing"):
+            await cluster.allow("ada", f"consume {name}")
+        await bus.create_token("ben", expires=timedelta(hours=1))
+        address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
+        async with serve(address, tls=True, ca=ca) as http:
+            http.headers["accept"] = "text/html"
+            response = await http.get("/groups/billing?as=text")
+            assert response.status_code == 401
+            assert 'name="next" value="/groups/billing?as=text"' in response.text
+            assert (await http.get("/")).status_code == 401
+            for identity in ("admin", "ada"):
+                token = await bus.create_token(identity)
+                refused = await http.post("/sign-in", data={"token": token[:-4] + "aaaa"})
+                assert (refused.status_code, token[20:-4] in refused.text) == (401, False)
+                await http.post("/sign-in", data={"token": token})
+                for path, offers in OFFERS.items():
+                    response = await http.get(path)
+                    assert (response.status_code, token[-20:] in response.text) == (200, False), path
+                    found = [offer for offer in offers if offer in response.text]
+                    assert found == (offers if identity == "admin" else []), (identity, path)
+                assert "Certificate ends" in (await http.get("/cluster")).text
+            assert (await http.post("/groups/billing/move", data={"to": "latest"})).status_code == 403
+            await http.post("/sign-in", data={"token": await bus.create_token("nobody")})
+            for path in ("/topics", "/groups", "/dead-letters", "/routing"):
+                assert "you have no grant" in (await http.get(path)).text, path

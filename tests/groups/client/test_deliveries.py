@@ -1,0 +1,110 @@
+"""An outcome counts for its own delivery, and never for a later delivery of the same record."""
+
+import asyncio
+
+import pytest
+
+import holdfast
+from holdfast.client.model.events import AckRefused
+from holdfast.testing import embedded_broker
+from holdfast.v1 import bus_pb2
+from tests.support.member_kit import Member, Plain
+
+CALLS = {"ack": (), "ack_through": (), "nack": (), "park": (), "reject": (), "release": (), "extend": (5,)}
+
+
+def delivered(member, *offsets):
+    member.hand(0, *offsets)
+    return [member.take_one() for _ in offsets]
+
+
+@pytest.mark.parametrize("ended_by", ["nack", "release", "timeout", "reconnection"])
+@pytest.mark.parametrize("call", CALLS)
+async def test_a_call_for_an_earlier_delivery_is_refused(call, ended_by, caplog):
+    events = []
+    member = Member(events.append)
+    member.connect(0)
+    (first,) = delivered(member, 0)
+    if ended_by == "reconnection":
+        member.cut()
+        member.connect(0)
+    elif ended_by != "timeout":
+        getattr(first, ended_by)()
+        member.say()
+    (second,) = delivered(member, 0)
+    getattr(member, call)(first, *CALLS[call])
+    assert not member._handed.due
+    assert [each.error.reason for each in events if isinstance(each, AckRefused)] == ["LEASE_EXPIRED"]
+    assert "orders[0]@0 was delivered again" in caplog.text
+    assert (member.lease(first), member.lease(second)) == (None, (1, 7))
+    second.ack()
+    assert len(member.say().acks) == 1
+
+
+async def test_a_record_names_its_member_and_a_copy_keeps_its_delivery():
+    member = Member()
+    member.connect(0)
+    (first,), (second,) = delivered(member, 0), delivered(member, 0)
+    assert first.subscription is second.subscription is member
+    *_, unpacked, _ = first
+    assert (unpacked, unpacked.group) == (member, member.group)
+    assert [member.lease(each._replace(value=b"other")) for each in (first, second)] == [None, (1, 7)]
+
+
+async def test_a_late_ack_through_leaves_the_retry_of_an_earlier_record_alone():
+    member = Member()
+    member.connect(0)
+    failed, behind = delivered(member, 0, 1)
+    failed.nack()
+    (retry,) = delivered(member, 0)
+    member.ack_through(behind)
+    assert member.lease(retry) is not None
+
+
+async def test_running_work_of_a_plain_subscriber_counts_after_a_reconnection():
+    member = Plain()
+    member.connect(0)
+    (first,) = delivered(member, 0)
+    member.cut()
+    member.connect(0)
+    member.hand(0, 0)
+    first.ack()
+    assert len(member.say().acks) == 1
+
+
+async def test_only_unsettled_records_are_remembered():
+    member = Member()
+    member.connect(0, ordering=bus_pb2.ORDERING_NONE)
+    (first,), (second,) = delivered(member, 1_000), delivered(member, 1_000)
+    for offset in range(1_000):
+        delivered(member, offset)[0].ack()
+    assert len(member._deliveries.latest["orders", 0]) < 100
+    first.nack()
+    assert member.lease(second) is not None
+
+
+@pytest.mark.slow
+async def test_a_late_nack_in_a_blocking_client_makes_no_dead_letter_and_strands_no_record():
+    retry = holdfast.Retry(attempts=2, initial=0.01)
+    definition = holdfast.GroupDefinition(topics=["t"], ordering="partition", dead_letter="dead", retry=retry)
+
+    def program(address):
+        with holdfast.connect_sync(address, context="") as bus:
+            for topic in ("t", "dead"):
+                bus.create_topic(topic, partitions=1)
+            bus.publish_many("t", ["a", "b", "c"])
+            with bus.join("g", definition) as member:
+                records, handled = iter(member), []
+                first = next(records)
+                assert isinstance(first.subscription, type(member))
+                first.nack()
+                for _ in range(3):
+                    record = next(records)
+                    first.nack()
+                    record.ack()
+                    handled.append((record.offset, record.attempt))
+            assert handled == [(0, 2), (1, 1), (2, 1)]
+            assert not list(bus.replay("dead", linearizable=True))
+
+    async with embedded_broker() as address:
+        await asyncio.to_thread(program, address)

@@ -1,0 +1,175 @@
+"""What a member asks for and is told, by its messages; there is no stream."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from holdfast.client.consuming import group_stream
+from holdfast.client.model.events import AckRefused, Lost, SubscriptionEvent
+from holdfast.client.transport.backoff import Backoff
+from holdfast.errors import InvalidArgumentError, NoLeaderError, TransactionRequiredError
+from holdfast.v1 import bus_pb2
+from tests.support.member_kit import Member, Plain
+
+
+async def test_a_member_with_a_limit_is_handed_so_many_whatever_comes_between() -> None:
+    member = Member()
+    member.resume(5)
+    assert member.connect(0, 1) == 5
+    member.hand(0, 0, 1)
+    assert member.granted() == 0
+    assert [record.offset for record in await member.take(1)] == [0]
+    member.cut()  # and the one behind it was not begun
+    assert member.connect(0, 1) == 4
+    member.hand(0, 1)
+    member.hand(1, 0, 1)
+    member.assign(0)  # the other one's partition has gone
+    assert member.granted() == 2
+    member.hand(9, 0)  # of a partition that is not its own: void
+    assert member.granted() == 1
+    member.hand(0, 2, 3, 4)
+    assert [record.offset for record in await member.take(10)] == [1, 2, 3, 4]
+    assert member.granted() == 0
+    member.resume()
+    assert member.granted() > 50
+
+
+async def test_a_member_that_stood_still_does_not_believe_a_leader_that_was_replaced() -> None:
+    """What that one sent last is still to be read: it gives it partitions that others have by now."""
+    told: list[SubscriptionEvent] = []
+    member = Member(told.append)
+    parts = [bus_pb2.AssignedPartition(topic="orders", partition=0, slot=1)]
+    call, connection = Mock(), Mock()
+    assignment = bus_pb2.SubscribeResponse(assignment=bus_pb2.Assignment(partitions=parts))
+    call.read = AsyncMock(side_effect=[assignment, None])
+    connection.newer_leader = AsyncMock(return_value=True)
+    member._connection = connection
+    member._turned = member._loop.time() - 2
+    with pytest.raises(NoLeaderError):
+        await member._read(call, Backoff())
+    assert told == []
+
+
+async def test_a_member_whose_broker_is_silent_asks_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
+    member = Member()
+    member._connection, member._server = Mock(), "silent:1"
+    member._connection.newer_leader = AsyncMock(side_effect=[False, True])
+    member._turned = member._loop.time()
+    with pytest.raises(NoLeaderError):
+        await member._watch()
+    assert [call.kwargs for call in member._connection.newer_leader.await_args_list] == [
+        {"besides": "silent:1"}
+    ] * 2
+
+
+async def test_who_comes_back_says_so() -> None:
+    member = Member()
+    assert not member._greeting().start.welcomed
+    member.connect(0)
+    member.cut()
+    assert member._greeting().start.welcomed
+
+
+async def test_an_ack_where_a_transaction_is_needed_leaves_the_record_as_it_was() -> None:
+    member = Member()
+    member.connect(0, semantics=bus_pb2.SEMANTICS_EXACTLY_ONCE)
+    member.hand(0, 4)
+    (record,) = await member.take(1)
+    for ack in (record.ack, lambda: member.ack_through(record)):
+        with pytest.raises(TransactionRequiredError):
+            ack()
+    assert member.lease(record) == (1, 7)
+
+
+async def test_it_speaks_as_often_as_it_was_told_last() -> None:
+    member = Member()
+    member.connect(0)
+    member.assign(0, heartbeat_ms=250)
+    assert member._heartbeat_s == 0.25
+    member.assign(0)  # by a broker that says it at first only
+    assert member._heartbeat_s == 0.25
+
+
+@pytest.mark.parametrize("limit", [0, -1])
+async def test_nobody_waits_for_no_records(limit: int) -> None:
+    with pytest.raises(InvalidArgumentError) as refused:
+        await Member().take(limit)
+    assert refused.value.metadata["field"] == "limit"
+
+
+async def test_a_refusal_names_its_partition_though_that_has_gone() -> None:
+    told: list[SubscriptionEvent] = []
+    member = Member(told.append)
+    member.connect(0, 1)
+    member.hand(1, 4)
+    (record,) = await member.take(1)
+    record.ack()
+    said = member.say()
+    member.assign(0)  # it froze, and was somebody else's by then
+    member.answer(said, 4)
+    refused = [event for event in told if isinstance(event, AckRefused)]
+    assert [(each.topic, each.partition, each.first_offset) for each in refused] == [("orders", 1, 4)]
+
+
+async def test_who_is_handed_a_record_again_is_told_first_that_it_was_taken_away() -> None:
+    told: list[SubscriptionEvent] = []
+    member = Member(told.append)
+    member.connect(0)
+    member.hand(0, 0, 1)
+    await member.take(1)
+    member.hand(0, 0, 1)  # it was silent for longer than its leases last, and nobody else was there
+    assert [event for event in told if isinstance(event, Lost)] == [Lost("orders", 0, 0)]
+
+
+@pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_KEY])
+@pytest.mark.parametrize("kind", [Member, Plain])
+async def test_what_comes_while_it_closes_is_not_handled_before_what_was_given_back(
+    kind: type[Member | Plain], ordering: bus_pb2.Ordering
+) -> None:
+    member = kind()
+    member.connect(0, ordering=ordering)
+    member.hand(0, 0, 1, 2)
+    (first,) = await member.take(1)
+    closing = asyncio.create_task(member.close())
+    await asyncio.sleep(0)
+    member.hand(0, 3, 4)  # sent before the broker heard of it
+    assert member.take_one() is None
+    assert member.lease(first) is not None  # this one may still be settled
+    closing.cancel()
+    await asyncio.wait([closing])
+
+
+async def test_a_member_says_once_that_somebody_waits_for_its_acks() -> None:
+    member = Member()
+    member.connect(0)
+    member.hand(0, 0)
+    (await member.take(1))[0].ack()
+    ack = member.say()
+    assert ack.may_wait
+    waiting = asyncio.create_task(member.settled())
+    await asyncio.sleep(0)
+    reminder = member.say()
+    assert not reminder.may_wait
+    assert list(member._messages()) == []
+    member.answer(ack, also=[reminder.number])
+    await waiting
+
+
+@pytest.mark.parametrize(("records", "spared"), [((), "leader:1"), ((0,), "")])
+async def test_an_idle_member_that_stood_still_spares_its_leader(monkeypatch, records, spared) -> None:
+    monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
+    member = Member()
+    member.connect(0)
+    if records:
+        member.hand(0, *records)
+    member._connection, member._server = Mock(newer_leader=AsyncMock(side_effect=[False, True])), "leader:1"
+    member._turned = member._loop.time() - 2
+    with pytest.raises(NoLeaderError):
+        await member._watch()
+    assert member._connection.newer_leader.await_args_list[0].kwargs == {"besides": spared}
+    if not records:
+        assert member._stood_still(member._loop.time()), "its next message is checked"

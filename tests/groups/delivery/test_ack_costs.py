@@ -1,0 +1,68 @@
+"""Acks cost a leader few messages, fetches and log entries, unless something waits for them."""
+
+import pytest
+
+from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.v1 import bus_pb2, topics_pb2
+from tests.support.live_kit import Client, World, definition
+
+
+def member_with_a_record(*, topic=None, start=None, **fields):
+    world = World({"dead": 1})
+    world.create("t", **topic or {})
+    member = Client(world, "a", definition=definition(**fields), **start or {})
+    world.advance(1)
+    world.publish("t", 0, b"k")
+    world.settle_down()
+    assert member.seen == [("t", 0, 0)]
+    return member
+
+
+def interval_of(member):
+    delivery = bus_pb2.Delivery()
+    member.world.leader.carry_news(member.session, delivery)
+    return delivery.ack_interval_ms
+
+
+def test_a_member_collects_acks_only_while_it_keeps_up():
+    member = member_with_a_record()
+    assert interval_of(member) == 15
+    member.world.publish("t", 0, b"k")
+    assert interval_of(member) == 0
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"ordering": bus_pb2.ORDERING_KEY},
+        {"ordering": bus_pb2.ORDERING_NONE},
+        {"semantics": bus_pb2.SEMANTICS_EXACTLY_ONCE},
+        {"semantics": bus_pb2.SEMANTICS_AT_MOST_ONCE},
+        {"retry": bus_pb2.RetryPolicy(max_attempts=1), "dead_letter_topic": "dead"},
+        {"max_lease_ms": 60_000},
+        {"max_unacked": 4},
+        {"start": {"credits": 8}},
+        {"start": {"prefetch_bytes": 1}},
+        {"topic": {"backlog": [topics_pb2.BacklogLimit(group="g", max_records=10)]}},
+    ],
+)
+def test_a_member_collects_no_acks_that_something_depends_on(options):
+    assert interval_of(member_with_a_record(**options)) == 0
+
+
+@pytest.mark.parametrize("frees_a_record", [False, True])
+def test_an_ack_causes_a_fetch_only_if_it_frees_a_record(frees_a_record):
+    member = member_with_a_record(ordering=bus_pb2.ORDERING_KEY)
+    member.world.publish("t", 0, b"k" if frees_a_record else b"other")
+    member.world.run()
+    member.ack(("t", 0, 0))
+    assert member.world.leader.may_have(member.session) == frees_a_record
+
+
+@pytest.mark.parametrize("last_stored", [100.1, 100.13, 100.18])
+def test_all_groups_store_their_acks_at_the_same_times(last_stored):
+    settling = Settling("g", StateLimits(), 0.01, 0.005)
+    settling.collect(last_stored, lambda key: 0, (), lambda charge: None, lambda key, offset: None)
+    settling.settle((1, 0), [(0, 1)], last_stored, may_wait=True)
+    assert settling.due_at == pytest.approx(100.2)

@@ -1,0 +1,223 @@
+"""Whether more workers would help a group, or what else holds it up."""
+
+from __future__ import annotations
+
+import pytest
+
+from holdfast.cluster.delivery.group.diagnosis import diagnose
+from holdfast.errors import UnknownGroupError
+from holdfast.v1 import bus_pb2
+from holdfast.v1.groups_pb2 import Bottleneck, Diagnosis
+from tests.support.live_kit import GROUP, Client, World, definition
+
+from .test_removed_records import remove
+
+KEY, NONE = bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
+
+
+def look(world: World) -> Diagnosis:
+    return world.read(lambda r: diagnose(r, GROUP, world.leader.groups.get(GROUP), world.now))
+
+
+def cause(world: World) -> str:
+    return Bottleneck.Name(look(world).bottleneck).removeprefix("BOTTLENECK_")
+
+
+def place(found: Diagnosis) -> tuple[str, int, int]:
+    return found.place.topic, found.place.partition, found.place.offset
+
+
+def group(partitions: int = 1, members: int = 1, credits: int = 1, concurrency: int = 1, **fields: object):
+    world = World({"t": partitions})
+    clients = [
+        Client(world, f"m{n}", definition=definition(**fields), credits=credits, concurrency=concurrency)
+        for n in range(members)
+    ]
+    world.advance(0.1)
+    return world, clients
+
+
+def test_nothing_waits():
+    world, _ = group(credits=9, concurrency=2, ordering=NONE)
+    assert cause(world) == "NONE"
+    world.publish("t", 0, b"", b"")
+    world.run()
+    found = look(world)
+    assert (found.bottleneck, found.lag, found.waiting) == (Bottleneck.BOTTLENECK_NONE, 2, 0)
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE, bus_pb2.ORDERING_PARTITION])
+def test_records_wait_in_the_buffer_of_a_busy_member(ordering):
+    world, (client,) = group(partitions=4, credits=1_000, ordering=ordering)
+    for partition in range(4):
+        world.publish("t", partition, *[b"%d" % n for n in range(10)])
+    world.advance(0.1)
+    assert len(client.handed) == 40
+    assert (cause(world), look(world).waiting) == ("WORKERS", 39)
+
+
+@pytest.mark.parametrize(("due", "expected"), [(False, "RECORD"), (True, "WORKERS")])
+def test_more_workers_help_only_with_retries_that_are_due(due, expected):
+    world, (client,) = group(credits=9, ordering=KEY, retry={"initial_ms": 2_000, "max_ms": 2_000})
+    world.publish("t", 0, b"fails", b"runs", b"fails")
+    world.run()
+    client.nack(("t", 0, 0))
+    world.advance(4 if due else 0.1)
+    assert (cause(world), look(world).busy, look(world).waiting) == (expected, 1, 2)
+
+
+def test_no_members():
+    world, (client,) = group(ordering=NONE)
+    client.disconnect(orderly=True)
+    world.advance(5)
+    world.publish("t", 0, b"")
+    assert cause(world) == "NO_MEMBERS"
+    with pytest.raises(UnknownGroupError):
+        world.read(lambda r: diagnose(r, "other", None, 0.0))
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+def test_all_handlers_are_busy(ordering):
+    world, _ = group(members=2, credits=4, concurrency=4, ordering=ordering)
+    world.publish("t", 0, *[b"%d" % n for n in range(100)])
+    world.advance(0.1)
+    found = look(world)
+    assert (found.bottleneck, found.members, found.handlers, found.busy, found.waiting) == (
+        *(Bottleneck.BOTTLENECK_WORKERS, 2, 8, 8, 92),
+    )
+    assert not found.HasField("name")
+
+
+def test_the_key_that_most_records_have_is_named():
+    world, _ = group(ordering=NONE)
+    world.publish("t", 0, *[b"big"] * 70, *[b"%d" % n for n in range(30)])
+    world.advance(0.1)
+    found = look(world)
+    assert (found.bottleneck, found.name) == (Bottleneck.BOTTLENECK_WORKERS, b"big")
+    assert 60 <= found.held_up <= 75
+
+
+def test_one_key_has_most_records_and_handlers_are_free():
+    world, _ = group(credits=8, concurrency=8, ordering=KEY)
+    world.publish("t", 0, *[b"big"] * 50, b"small")
+    world.run()
+    found = look(world)
+    assert (found.bottleneck, found.name, found.held_up) == (Bottleneck.BOTTLENECK_KEY, b"big", 49)
+    assert (found.busy, found.handlers) == (2, 8)
+
+
+def test_a_key_whose_records_were_erased_is_not_named_from_the_cache():
+    world, _ = group(credits=8, concurrency=8, ordering=KEY)
+    world.publish("t", 0, *[b"big"] * 50, b"small")
+    world.run()
+    remove(world, *range(50))
+    assert not look(world).HasField("name")
+
+
+def test_one_key_takes_longer_than_all_others_together():
+    world, _ = group(credits=4, concurrency=4, ordering=KEY)
+    world.publish("t", 0, *[b"big"] * 50, *[b"%d" % n for n in range(20)])
+    world.run()
+    found = look(world)
+    assert found.busy == 4
+    assert (found.bottleneck, found.name) == (Bottleneck.BOTTLENECK_KEY, b"big")
+
+
+@pytest.mark.parametrize("fair_by", ["", "key"])
+def test_one_key_has_most_of_the_records_that_nobody_was_given_yet(fair_by):
+    world, _ = group(credits=4, concurrency=4, ordering=KEY, fair_by=fair_by)
+    world.publish("t", 0, *[b"%d" % n for n in range(90)])
+    world.publish("t", 0, *[b"big"] * 100)
+    world.advance(0.5)
+    found = look(world)
+    assert (found.bottleneck, found.name, found.busy) == (Bottleneck.BOTTLENECK_KEY, b"big", 4)
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+def test_a_key_of_one_partition_is_not_taken_for_that_of_all(ordering):
+    world, _ = group(partitions=4, credits=2, concurrency=2, ordering=ordering)
+    for partition in range(4):
+        world.publish("t", partition, *[b"%d" % n for n in range(90)])
+    world.publish("t", 0, *[b"big"] * 100)
+    world.advance(0.1)
+    found = look(world)
+    assert (found.bottleneck, found.HasField("name")) == (Bottleneck.BOTTLENECK_WORKERS, False)
+
+
+def test_by_partition_a_member_takes_over_from_one_that_has_several():
+    world, _ = group(partitions=3, ordering=bus_pb2.ORDERING_PARTITION)
+    for partition in range(3):
+        world.publish("t", partition, *[b"%d" % n for n in range(9)])
+    world.advance(0.1)
+    assert cause(world) == "WORKERS"
+
+
+def test_by_partition_each_that_is_behind_has_its_member():
+    world, _ = group(partitions=2, members=3, ordering=bus_pb2.ORDERING_PARTITION)
+    world.publish("t", 0, *[b"%d" % n for n in range(9)])
+    world.publish("t", 1, *[b"%d" % n for n in range(19)])
+    world.advance(0.1)
+    found = look(world)
+    assert (found.bottleneck, place(found)[:2]) == (Bottleneck.BOTTLENECK_PARTITIONS, ("t", 1))
+    world.publish("t", 1, *[b"big"] * 99)
+    found = look(world)
+    assert (found.bottleneck, found.name) == (Bottleneck.BOTTLENECK_KEY, b"big")
+
+
+def test_a_tenant_has_what_its_limit_allows():
+    world, _ = group(credits=9, concurrency=9, ordering=NONE, fair_by="key", tenant_concurrency=2)
+    world.publish("t", 0, *[b"big"] * 50, *[b"small"] * 3)
+    world.run()
+    found = look(world)
+    assert (found.bottleneck, found.name, found.held_up) == (
+        *(Bottleneck.BOTTLENECK_TENANT_LIMIT, b"big", 48),
+    )
+
+
+def test_the_tenant_with_most_records_is_named():
+    world, _ = group(ordering=NONE, fair_by="key")
+    world.publish("t", 0, *[b"big"] * 50, *[b"small"] * 3)
+    world.advance(1)
+    found = look(world)
+    assert (found.bottleneck, found.name) == (Bottleneck.BOTTLENECK_WORKERS, b"big")
+
+
+@pytest.mark.parametrize("ordering", [KEY, bus_pb2.ORDERING_PARTITION])
+@pytest.mark.parametrize("kind", [bus_pb2.NACK_KIND_RETRY, bus_pb2.NACK_KIND_PARK])
+def test_records_wait_for_one_that_failed(ordering, kind):
+    retry = bus_pb2.RetryPolicy(initial_ms=60_000, max_ms=60_000)
+    world, (client,) = group(credits=9, concurrency=9, ordering=ordering, retry=retry)
+    world.publish("t", 0, *[b"a"] * 5)
+    world.run()
+    client.nack(("t", 0, 0), kind)
+    world.advance(1)
+    found = look(world)
+    assert (found.bottleneck, place(found)) == (Bottleneck.BOTTLENECK_RECORD, ("t", 0, 0))
+
+
+def test_members_ask_for_no_records():
+    world, (client,) = group(credits=9, concurrency=9, ordering=NONE)
+    world.leader.pause(client.session, paused=True)
+    world.publish("t", 0, *[b"a"] * 5)
+    world.run()
+    assert cause(world) == "RESTING"
+    world.leader.pause(client.session, paused=False)
+    world.leader.credit(client.session, 9)
+    assert cause(world) == "DELIVERY"
+
+
+def test_how_fast_records_are_handled():
+    world, (client,) = group(credits=4, concurrency=4, ordering=NONE)
+    world.publish("t", 0, *[b""] * 1_000)
+    world.run()
+    assert look(world).records_per_second == 0
+    for _ in range(100):  # each takes half a second
+        for at in list(client.handed):
+            client.ack(at)
+        world.leader.credit(client.session, 4)
+        world.advance(0.5)
+    found = look(world)
+    assert found.records_per_second == pytest.approx(8, rel=0.05)
+    assert found.seconds_per_record == pytest.approx(0.5, rel=0.05)
+    world.advance(100)
+    assert look(world).records_per_second == 0

@@ -1,0 +1,253 @@
+"""``holdfast group`` against a running broker, as a user's shell runs it."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+
+from holdfast import connect_sync
+from holdfast.client.model.groups import GroupDefinition
+from tests.support.shell import Holdfast, environment
+
+
+def _json(holdfast: Holdfast, *arguments: str) -> Any:
+    return json.loads(holdfast("group", *arguments, "--json").stdout)
+
+
+@pytest.mark.slow
+def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
+    assert "create one: holdfast group create NAME" in alone("group", "list").stderr
+    alone("topic", "create", "orders", "-p", "2")
+    alone("topic", "create", "orders.dead")
+    alone("publish", "orders", "a", "b", "c", "--key", "k")
+    options = [
+        *("--topic", "orders", "--ordering", "key", "--semantics", "exactly-once", "--attempts", "5"),
+        *("--backoff", "1s..60s", "--dead-letter", "orders.dead", "--ack-timeout", "30s"),
+    ]
+    made = _json(alone, "create", "billing", *options)
+    assert made["definition"] == {
+        "topics": ["orders"],
+        "patterns": [],
+        "exclude": [],
+        "semantics": "exactly-once",
+        "ordering": "key",
+        "attempts": 5,
+        "initial_ms": 1_000,
+        "maximum_ms": 60_000,
+        "multiplier": 2.0,
+        "jitter": 0.1,
+        "dead_letter": "orders.dead",
+        "ack_timeout_ms": 30_000,
+        "max_lease_ms": 0,
+        "start": "earliest",
+        "max_unacked": 50_000,
+        "max_retrying": 4_096,
+        "fair_by": None,
+        "tenant_rate": None,
+        "tenant_concurrency": None,
+        "on_filter_error": None,
+        "where": None,
+    }
+    assert (made["name"], made["implicit"]) == ("billing", False)
+    assert _json(alone, "create", "billing", *options) == made, "one that is just the same is fine"
+    assert "GROUP_CONFLICT" in alone("group", "create", "billing", "-t", "orders", status=1).stderr
+
+    changed = _json(alone, "update", "billing", "--attempts", "7", "--start", "2013-07-04T12:00:00Z")
+    assert changed["definition"] == made["definition"] | {"attempts": 7, "start": "2013-07-04T12:00:00Z"}
+    assert changed["generation"] > made["generation"]
+    loose = _json(alone, "update", "billing", "--attempts", "0", "--dead-letter", "none")
+    assert loose["definition"]["dead_letter"] is None
+
+    assert "--yes" in alone("group", "delete", "billing", status=2).stderr
+    assert _json(alone, "list")["groups"] == [loose]
+    assert _json(alone, "delete", "billing", "--yes") == {"deleted": "billing"}
+    assert "UNKNOWN_GROUP" in alone("group", "describe", "billing", status=1).stderr
+    assert _json(alone, "list") == {"groups": []}
+
+
+@pytest.mark.slow
+def test_a_filter_is_listed_and_removed(alone: Holdfast) -> None:
+    alone("topic", "create", "shop")
+    alone("group", "create", "ada", "-t", "shop", "--where", "key == 'ada'")
+    assert "shop (filtered)" in alone("group", "list").stdout
+    definition = _json(alone, "update", "ada", "--where", "None")["definition"]
+    assert (definition["where"], definition["max_unacked"]) == (None, 50_000)
+
+
+@pytest.mark.slow
+def test_what_people_see(alone: Holdfast) -> None:
+    alone("topic", "create", "shop")
+    alone("topic", "create", "shop.dead")
+    alone("publish", "shop", *"abcde")
+    alone(
+        *("group", "create", "slow", "-t", "shop", "--ordering", "key", "--attempts", "3"),
+        *("--backoff", "500ms..2m", "--dead-letter", "shop.dead"),
+    )
+    alone("group", "create", "watch", "--pattern", "sh?p", "--ack-timeout", "1m", "--backoff", "5s")
+    assert alone("group", "list").stdout.splitlines() == [
+        "GROUP  READS  SEMANTICS      ORDERING   ATTEMPTS  DEAD LETTERS",
+        "slow   shop   at-least-once  key        3         shop.dead",
+        "watch  sh?p   at-least-once  partition  no limit",
+    ]
+    moved = alone(
+        *("group", "seek", "slow", "--topic", "shop", "--partition", "0", "--to", "latest", "--yes")
+    ).stdout.splitlines()
+    assert moved[0] == (
+        "slow: reads shop; at-least-once, ordering key; failed records are tried 3 times, after 500ms to 2m, "
+        "then go to shop.dead; ack timeout 30s"
+    )
+    assert moved[1:] == [
+        "TOPIC  PARTITION  FLOOR  SETTLED ABOVE  RETRYING  OWNER",
+        "shop           0      5              0         0",
+    ]
+    moved.insert(1, "no record waits for a worker")
+    assert alone("group", "describe", "slow").stdout.splitlines() == moved
+    assert alone("group", "describe", "watch").stdout.splitlines() == [
+        "watch: reads sh?p; at-least-once, ordering partition; failed records are retried after 5s, "
+        "without limit; ack timeout 1m",
+        "5 records wait, and the group has no members: start a worker",
+    ]
+    assert alone("group", "delete", "watch", "-y").stdout == "deleted watch\n"
+
+
+@pytest.mark.slow
+def test_a_group_goes_on_where_it_was_sent(holdfast: Holdfast) -> None:
+    holdfast("topic", "create", "work")
+    holdfast("publish", "work", "a", "b", "c")
+
+    def consumed() -> list[str]:
+        lines = holdfast("consume", "work", "-g", "readers", "--idle", "1", "--json").stdout.splitlines()
+        return [json.loads(line)["value"] for line in lines]
+
+    assert consumed() == ["a", "b", "c"]
+    seek = ("group", "seek", "readers", "--topic", "work")
+    refused = holdfast(*seek, "--to", "1", status=2).stderr
+    assert (
+        "this moves group readers to 1 in work, and there is no terminal for a confirmation; add --yes"
+        in refused
+    )
+    assert consumed() == []
+    moved = _json(holdfast, *seek[1:], "--to", "1", "--yes")
+    assert [(p["partition"], p["floor"], p["owner"]) for p in moved["partitions"]] == [(0, 1, None)]
+    assert consumed() == ["b", "c"]
+    holdfast(*seek, "--to", "earliest", "--partition", "0", "--yes")
+    assert consumed() == ["a", "b", "c"]
+    assert [p["floor"] for p in _json(holdfast, "describe", "readers")["partitions"]] == [3]
+
+
+@pytest.mark.slow
+def test_nothing_waits(holdfast: Holdfast) -> None:
+    holdfast("topic", "create", "calm")
+    holdfast("group", "create", "calm", "-t", "calm")
+    assert holdfast("group", "retries", "calm").stderr == "no records of calm wait\n"
+    assert holdfast("group", "retries", "calm", "--parked").stderr == "no records of calm are parked\n"
+    assert holdfast("group", "retries", "calm", "--json").stdout == ""
+    assert _json(holdfast, "restore", "calm", "--all") == {"restored": 0}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["describe", "nobody"], "UNKNOWN_GROUP"),
+        (["update", "nobody", "--attempts", "0"], "UNKNOWN_GROUP"),
+        (["delete", "nobody", "--yes"], "UNKNOWN_GROUP"),
+        (["retries", "nobody"], "UNKNOWN_GROUP"),
+        (["restore", "nobody", "--all"], "UNKNOWN_GROUP"),
+        (["seek", "nobody", "-t", "nothing", "--to", "latest", "--yes"], "UNKNOWN_TOPIC"),
+        (["create", "g", "-t", "nothing"], "create it first, or name a pattern"),
+        (["create", "bad name", "--pattern", "x"], "INVALID_ARGUMENT"),
+        (["create", "g", "--pattern", "x", "--attempts", "3"], "dead_letter_topic is missing"),
+    ],
+)
+def test_errors_are_one_clear_line(holdfast: Holdfast, arguments: list[str], message: str) -> None:
+    done = holdfast("group", *arguments, status=1)
+    assert message in done.stderr
+    assert len(done.stderr.splitlines()) <= 2, done.stderr
+    assert done.stdout == ""
+
+
+@pytest.mark.slow
+def test_a_defined_group_is_consumed_as_a_member(holdfast: Holdfast) -> None:
+    def values(*options: str) -> list[str]:
+        out = holdfast("consume", "paid", "-g", "ledger", "--json", *options).stdout
+        return [json.loads(line)["value"] for line in out.splitlines()]
+
+    holdfast("topic", "create", "paid")
+    holdfast("topic", "create", "paid.dead")
+    holdfast("publish", "paid", "a", "b", "c", "d", "e")
+    options = ("--member", "m1", "--ordering", "key", "--attempts", "5", "--dead-letter", "paid.dead")
+    assert values(*options, "--limit", "2") == ["a", "b"]
+    made = _json(holdfast, "describe", "ledger")
+    assert not made["implicit"]
+    assert (made["definition"]["ordering"], made["definition"]["attempts"]) == ("key", 5)
+    assert made["definition"]["dead_letter"] == "paid.dead"
+    assert values("--limit", "1") == ["c"], "a defined group is joined without being told so"
+    other = holdfast("consume", "paid", "-g", "ledger", "--ordering", "none", status=1).stderr
+    assert "GROUP_CONFLICT" in other
+    other = holdfast("consume", "paid.dead", "-g", "ledger", status=1).stderr
+    assert "reads paid; name these" in other
+    assert values("--idle", "2") == ["d", "e"]
+    holdfast("group", "create", "exact", "-t", "paid", "--semantics", "exactly-once")
+    assert "settled by transactions" in holdfast("consume", "paid", "-g", "exact", status=1).stderr
+
+
+#: A script that is run without a terminal has what it puts in the background ignore Ctrl-C.
+IN_BACKGROUND = ["sh", "-c", 'trap "" INT; exec "$@"', "sh"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("number", "by"), [(signal.SIGINT, []), (signal.SIGTERM, []), (signal.SIGTERM, IN_BACKGROUND)]
+)
+def test_a_consumer_that_is_stopped_leaves_its_group(
+    holdfast: Holdfast, endpoint: str, number: signal.Signals, by: list[str]
+) -> None:
+    topic = f"tail-{number}-{len(by)}"
+    holdfast("topic", "create", topic)
+    holdfast("publish", topic, "a")
+    command = [*by, sys.executable, "-m", "holdfast.cli", "consume", topic, "-g", topic, "--member", "m"]
+    with subprocess.Popen(command, env=environment(endpoint), stdout=subprocess.PIPE, text=True) as consumer:
+        assert consumer.stdout is not None
+        assert consumer.stdout.readline().rstrip().endswith("a")
+        consumer.send_signal(number)
+        assert consumer.wait(30) == 130
+    assert _json(holdfast, "lag", topic)["lags"][0]["records"] == 0, "what was printed is acknowledged"
+
+
+@pytest.mark.slow
+def test_a_group_that_settles_before_it_delivers_is_consumed_too(holdfast: Holdfast) -> None:
+    holdfast("topic", "create", "ticks")
+    holdfast("publish", "ticks", "a", "b")
+    holdfast("group", "create", "screen", "-t", "ticks", "--semantics", "at-most-once", "--ordering", "none")
+    done = holdfast("consume", "ticks", "-g", "screen", "--idle", "2", "--json")
+    assert [json.loads(line)["value"] for line in done.stdout.splitlines()] == ["a", "b"]
+    assert done.stderr == ""
+    assert "are lost if a member fails" in holdfast("group", "describe", "screen").stdout
+
+    holdfast("publish", "ticks", *map(str, range(250)))
+    values = holdfast("consume", "ticks", "-g", "screen", "--limit", "2", "--json").stdout
+    assert [json.loads(line)["value"] for line in values.splitlines()] == ["0", "1"]
+    assert _json(holdfast, "lag", "screen")["lags"][0]["records"] == 248, (
+        "no more was settled than was printed"
+    )
+    values = holdfast("consume", "ticks", "-g", "screen", "--idle", "2", "--json").stdout
+    assert [json.loads(line)["value"] for line in values.splitlines()] == [str(n) for n in range(2, 250)]
+
+
+@pytest.mark.slow
+def test_why_nothing_comes_is_said(holdfast: Holdfast, endpoint: str) -> None:
+    holdfast("topic", "create", "stuck")
+    holdfast("publish", "stuck", "a", "b")
+    with connect_sync(endpoint) as bus, bus.join("waiting", GroupDefinition(topics=["stuck"])) as member:
+        next(iter(member)).park(error="not now")
+        member.settled()
+    done = holdfast("consume", "stuck", "-g", "waiting", "--idle", "2")
+    assert done.stdout == ""
+    (line,) = done.stderr.splitlines()
+    assert line.startswith("holdfast: stuck[0] is paused: offset 0 is parked")

@@ -1,0 +1,95 @@
+"""A row that a group needs is damaged on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.cluster.levels import LATEST
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Table
+from tests.support.sim_stage import OPTIONS, Stage
+
+
+async def by_stream(bus):
+    async with bus.join("g") as member:
+        return await member.take(1)
+
+
+async def by_call(bus):
+    return [received.record for received in await bus.receive("g", wait=5)]
+
+
+@pytest.mark.parametrize("take", [by_stream, by_call])
+def test_the_leader_stops_and_another_broker_serves_the_group(take):
+    stage = Stage(level=LATEST)
+    process = stage.program()
+    damaged = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.create_group("g", GroupDefinition(topics=["t"], ordering="none"))
+            await bus.publish("t", b"a")
+            assert damaged.store.damage(Table.GROUPS, b"g", 1)
+            return [record.value for record in await take(bus)]
+
+    try:
+        assert stage.run(story(), process) == [b"a"]
+        assert isinstance(damaged.failure, DamagedRowError)
+    finally:
+        stage.front.close()
+
+
+def test_a_leader_stops_if_a_topic_change_makes_it_read_a_damaged_topic_of_a_group():
+    stage = Stage(level=LATEST)
+    process = stage.program()
+    damaged = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.publish("t", b"a")
+            async with bus.join("g", GroupDefinition(topics=["t"], ordering="none")) as member:
+                (first,) = await member.take(1)
+                first.ack()
+                await asyncio.sleep(3)
+                assert damaged.store.damage(Table.TOPICS, b"nt", 1)
+                groups = stage.front.processes[damaged.node_id].services.node.groups
+                groups.current.live.topics_changed(0)
+                await asyncio.sleep(0.1)
+                assert isinstance(damaged.failure, DamagedRowError)
+                await bus.publish("t", b"b")
+                return [record.value for record in await member.take(1)]
+
+    try:
+        assert stage.run(story(), process) == [b"b"]
+        assert stage.front.loops.errors == []
+    finally:
+        stage.front.close()
+
+
+def test_the_only_broker_logs_a_damaged_topic_of_a_group_and_keeps_running(caplog):
+    stage = Stage(nodes=1, level=LATEST)
+    process = stage.program()
+    broker = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.publish("t", b"a")
+            async with bus.join("g", GroupDefinition(topics=["t"], ordering="none")) as member:
+                await member.take(1)
+                assert broker.store.damage(Table.TOPICS, b"nt", 1)
+                stage.front.processes[broker.node_id].services.node.groups.current.live.topics_changed(0)
+                await asyncio.sleep(0.1)
+                assert "damage found" in caplog.text
+
+    try:
+        stage.run(story(), process)
+        assert broker.failure is None
+        assert stage.front.loops.errors == []
+    finally:
+        stage.front.close()

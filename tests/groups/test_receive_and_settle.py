@@ -1,0 +1,176 @@
+"""Receive and Settle in virtual time: whole runs with callers, and what such runs have found."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+import grpc
+import msgspec
+import pytest
+
+from holdfast.chaos.checker.delivery_events import Handed, Received, Told
+from holdfast.chaos.checker.history import History
+from holdfast.chaos.sim.callers import Caller, Calls
+from holdfast.chaos.sim.plan import make_plan
+from holdfast.chaos.sim.run import Run, run
+from holdfast.chaos.sim.sabotage import NONE
+from holdfast.rpc.services.consume.receive_tokens import decode
+from holdfast.v1 import bus_pb2
+from tests.support.sim_callers import Scene
+
+SEEDS = (4, 16, 18, 25, 27)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+def test_what_callers_are_promised_holds(seed: int) -> None:
+    assert run(replace(make_plan(seed), guests=("callers",))).violations == ()
+
+
+@pytest.mark.slow
+def test_callers_repeat_calls_fail_and_are_late() -> None:
+    """A run that asks nothing of the calls would pass as well."""
+    events: list[Any] = []
+    for seed in SEEDS:
+        began = Run(replace(make_plan(seed), guests=("callers",)), NONE)
+        began.execute()
+        began.front.close()
+        events += began.history.events
+    requests = [event.request for event in events if isinstance(event, Received) and event.records]
+    told = [event for event in events if isinstance(event, Told)]
+    assert sum(isinstance(event, Handed) for event in events) > 200
+    assert len(set(requests)) < len(requests)
+    assert {"ack", "nack", "park", "reject", "release"} <= {event.outcome for event in told}
+    assert any(event.refused for event in told)
+
+
+# -- one cluster, and one program ------------------------------------------------------------
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    made = Scene()
+    yield made
+    made.front.close()
+    assert made.front.loops.errors == []
+
+
+def of_earlier_leader(token: str) -> str:
+    """The same delivery, as a leader knows it that did not make it."""
+    return msgspec.structs.replace(decode(token), session="0.0").encode()
+
+
+def test_the_caller_of_a_late_ack_may_be_gone_before_it_is_durable(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a", "b")
+        given = await scene.receive()
+        late = of_earlier_leader(given[b"a"])
+        with pytest.raises(grpc.aio.AioRpcError):
+            await scene.settle(late, timeout=0.006)
+        await asyncio.sleep(1)
+        assert await scene.settle(late, given[b"b"]) == []
+
+    scene.play(work())
+
+
+def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a")
+        late = (await scene.receive())[b"a"]
+        assert list(await scene.receive(wait_ms=15_000)) == [b"a"]
+        assert await scene.settle(late) == []
+        assert await scene.receive(wait_ms=15_000) == {}
+
+    scene.play(work())
+
+
+def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: Scene) -> None:
+    """A simulated loop that runs in circles is an error."""
+
+    async def work() -> None:
+        await scene.publish("a", "b", "c")
+        assert len(await scene.receive(records=1, wait_ms=1_000)) == 1
+        assert len(await scene.receive(records=2, wait_ms=1_000)) == 2
+        assert await scene.receive(wait_ms=1_000) == {}
+
+    scene.play(work())
+
+
+def test_an_extension_keeps_a_record_beyond_its_ack_timeout(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a")
+        longer = bus_pb2.ExtendedRecord(token=(await scene.receive())[b"a"], by_ms=20_000)
+        await scene._call("Settle", bus_pb2.SettleRequest(extensions=[longer]), bus_pb2.SettleResponse, 5.0)
+        assert await scene.receive(wait_ms=15_000) == {}
+        assert list(await scene.receive(wait_ms=15_000)) == [b"a"]
+
+    scene.play(work())
+
+
+def test_a_repeated_answer_comes_with_new_leases(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a")
+        given = await scene.receive("one")
+        await asyncio.sleep(4)
+        assert await scene.receive("one") == given
+        await asyncio.sleep(4)
+        assert await scene.receive("two") == {}, "the lease of the lost answer would be over"
+        assert await scene.settle(*given.values()) == []
+
+    scene.play(work())
+
+
+def test_a_repeated_answer_leaves_out_what_is_settled(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a", "b")
+        given = await scene.receive("one")
+        assert await scene.settle(of_earlier_leader(given[b"a"])) == []
+        assert await scene.receive("one") == {b"b": given[b"b"]}
+        assert await scene.settle(given[b"b"]) == []
+        assert await scene.receive("one") == {}
+
+    scene.play(work())
+
+
+def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a")
+        given = await scene.receive()
+        waiting = [asyncio.create_task(scene.receive(wait_ms=10_000)) for _ in range(3)]
+        await asyncio.sleep(1)
+        other = next(node_id for node_id in scene.sim.ids if node_id != scene.leader.node_id)
+        assert scene.leader.engine is not None
+        scene.leader.engine.hand_over(other, 1.0)
+        scene.leader.touched = True
+        codes = [
+            error.code() if isinstance(error, grpc.aio.AioRpcError) else error
+            for error in await asyncio.gather(*waiting, return_exceptions=True)
+        ]
+        assert codes == [grpc.StatusCode.UNAVAILABLE] * 3
+        assert await scene.settle(*given.values()) == []
+
+    scene.play(work())
+
+
+@pytest.mark.parametrize(
+    ("calm", "stopping", "calls"), [(False, False, 6), (True, False, 20), (True, True, 6)]
+)
+def test_only_in_the_calm_a_caller_repeats_a_settle_until_it_is_answered(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, calm: bool, stopping: bool, calls: int
+) -> None:
+    """Let 19 calls fail, as they do at the addresses of removed brokers."""
+    caller = Caller(scene.front, History(), "f", Calls(random.Random(1)))
+    caller.settling, caller.stopping = calm, stopping
+    made: list[str] = []
+
+    async def call(name: str, *_: Any) -> bus_pb2.SettleResponse | None:
+        made.append(name)
+        return bus_pb2.SettleResponse() if len(made) == 20 else None
+
+    monkeypatch.setattr(caller, "_call", call)
+    scene.play(caller._say([], []))
+    assert made == ["Settle"] * calls

@@ -1,0 +1,617 @@
+"""Partitions that come and go: what hooks are told, and what waits for them."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Literal
+
+import pytest
+
+from holdfast.client.handlers import hooks as hooks_module
+from holdfast.client.handlers.calls import Calls
+from holdfast.client.handlers.combining import combine
+from holdfast.client.handlers.core import RunnerCore
+from holdfast.client.handlers.job import Assign, Leave, Revoke
+from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.subscriber import Handler, subscriber
+from holdfast.client.model.types import Record
+from holdfast.errors import InvalidArgumentError
+from holdfast.testing.clock import VirtualClock
+from tests.support.waiting import eventually
+
+from .kit import FakeConnection, begun, options, outcomes, record, turns
+
+P0, P1 = ("orders", 0), ("orders", 1)
+
+
+async def nothing(partitions: list[tuple[str, int]]) -> None: ...
+
+
+def core(**given: Any) -> RunnerCore:
+    hooks = {"on_assigned": nothing, "on_revoked": nothing}
+    return RunnerCore(options(**{**hooks, **given}), threaded=False)
+
+
+def offsets(decisions: list[Any]) -> list[int]:
+    return [job.record.offset for job in begun(decisions)]
+
+
+# -- the core -----------------------------------------------------------------------------
+
+
+def test_nothing_of_a_partition_is_begun_before_its_hook_has_been_called() -> None:
+    runner = core(concurrency=4)
+    assert runner.assigned({P0: 5, P1: 5}) == [Assign((P0, P1))]
+    assert runner.deliver([record(0), record(0, partition=1), record(1)], 0.0) == []
+    assert (runner.waiting, runner.busy) == (3, 0)
+    assert offsets(runner.opened([P0], 0.0)) == [0]
+    assert offsets(runner.opened([P1], 0.0)) == [0]
+
+
+def test_a_partition_is_let_go_when_nothing_of_it_is_at_work() -> None:
+    runner = core()
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    (job,) = begun(runner.deliver([record(0), record(1)], 0.0))
+    out = runner.revoke(*P0, 10.0, 30.0)
+    assert outcomes(out) == [(1, "release")]
+    assert runner.watched
+    out = runner.ended(job, None, 12.0)
+    assert out[-1] == Revoke(P0, 40.0)
+    assert not runner.watched
+
+
+def test_a_partition_that_rests_is_let_go_at_once() -> None:
+    runner = core()
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    assert runner.revoke(*P0, 10.0, 30.0) == [Revoke(P0, 40.0)]
+    assert runner.revoke(*P0, 11.0, 30.0) == [], "once"
+
+
+def test_a_partition_whose_time_is_over_is_let_go_whatever_runs() -> None:
+    runner = core()
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    runner.deliver([record(0)], 0.0)
+    runner.revoke(*P0, 10.0, 30.0)
+    assert runner.tick(39.0) == []
+    assert runner.tick(40.0) == [Revoke(P0, 40.0)]
+
+
+def test_at_most_once_what_waits_is_handled_before_a_partition_is_let_go() -> None:
+    runner = core(semantics="at_most_once", dead_letter=None)
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    (first,) = begun(runner.deliver([record(0), record(1)], 0.0))
+    assert runner.revoke(*P0, 0.0, 30.0) == []
+    (second,) = begun(runner.ended(first, None, 1.0))
+    assert runner.ended(second, None, 2.0)[-1] == Revoke(P0, 30.0)
+
+
+def test_a_partition_that_was_somebody_elses_goes_and_comes() -> None:
+    runner = core()
+    runner.assigned({P0: 5, P1: 5})
+    runner.opened([P0, P1], 0.0)
+    assert runner.assigned({P0: 5, P1: 9}) == [Revoke(P1, None), Assign((P1,))]
+    assert runner.assigned({P0: 5}) == [Revoke(P1, None)]
+    assert runner.assigned({P0: 5}) == []
+
+
+def test_what_was_to_go_and_stayed_comes_with_its_next_record() -> None:
+    runner = core()
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    runner.revoke(*P0, 0.0, 30.0)
+    assert runner.assigned({P0: 5, P1: 6}) == [Assign((P1,))], "it may only not have gone yet"
+    assert runner.deliver([record(0)], 1.0) == [Assign((P0,))]
+    assert offsets(runner.opened([P0], 2.0)) == [0]
+
+
+def test_a_partition_that_came_twice_waits_for_the_later_hook() -> None:
+    runner = core()
+    runner.assigned({P0: 5})
+    runner.assigned({P0: 9})
+    runner.deliver([record(0)], 0.0)
+    assert runner.opened([P0], 1.0) == []
+    assert offsets(runner.opened([P0], 2.0)) == [0]
+
+
+def test_what_waits_for_a_hook_is_given_back_when_its_partition_goes_or_all_stops() -> None:
+    runner = core()
+    runner.assigned({P0: 5, P1: 5})
+    runner.deliver([record(0), record(7, partition=1)], 0.0)
+    assert outcomes(runner.revoke(*P0, 0.0, 30.0)) == [(0, "release")]
+    runner.lost("orders", 1, 7)
+    runner.deliver([record(8, partition=1)], 0.0)
+    out = runner.stop(1.0, 30.0)
+    assert outcomes(out) == [(8, "release")]
+    assert out[-1] == Leave()
+
+
+def test_without_hooks_nothing_is_told() -> None:
+    runner = core(on_assigned=None, on_revoked=None)
+    assert runner.assigned({P0: 5}) == []
+    assert runner.revoke(*P0, 0.0, 30.0) == []
+
+
+# -- the runner ---------------------------------------------------------------------------
+
+Run = Callable[..., Coroutine[Any, Any, tuple[Runner, "asyncio.Task[None]"]]]
+
+
+@pytest.fixture
+async def start() -> AsyncIterator[Run]:
+    started: list[tuple[Runner, asyncio.Task[None]]] = []
+
+    async def begin(handler: Handler[Any, Any], connection: FakeConnection, **given: Any) -> Any:
+        runner = Runner(handler, connection, **given)
+        started.append((runner, asyncio.create_task(runner.run())))
+        return started[-1]
+
+    yield begin
+    for runner, task in started:
+        runner.abort()
+        async with asyncio.timeout(20):
+            await asyncio.wait([task])
+
+
+def decorate(function: Any, **given: Any) -> Handler[Any, Any]:
+    return subscriber("orders", group="billing", dead_letter="dead", **given)(function)
+
+
+@pytest.mark.parametrize("kind", ["async", "thread", "partial"])
+async def test_hooks_are_called_around_the_records(kind: str, start: Run) -> None:
+    said: list[Any] = []
+
+    def came(partitions: list[tuple[str, int]]) -> None:
+        said.append(("came", partitions, threading.current_thread() is threading.main_thread()))
+
+    async def came_async(partitions: list[tuple[str, int]]) -> None:
+        came(partitions)
+
+    def went(partitions: list[tuple[str, int]]) -> None:
+        said.append(("went", partitions))
+
+    async def handle(record: Record) -> None:
+        said.append(record.offset)
+
+    hook: Any = {"async": came_async, "thread": came, "partial": partial(came_async)}[kind]
+    connection = FakeConnection()
+    runner, task = await start(decorate(handle, on_assigned=hook, on_revoked=went), connection)
+    runner.assigned({P0: 1, P1: 1})
+    connection.deliver(record(0), record(1))
+    await connection.until(2)
+    runner.revoke(*P1, 30.0)
+    async with asyncio.timeout(20):
+        await eventually(lambda: connection.gone, interval=0.001)
+    assert connection.gone == [P1]
+    runner.stop()
+    async with asyncio.timeout(20):
+        await task
+    assert said == [("came", [P0, P1], kind != "thread"), 0, 1, ("went", [P1]), ("went", [P0])]
+    assert connection.closed
+
+
+async def test_an_on_assigned_that_fails_is_called_again_and_its_records_wait(
+    start: Run, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(hooks_module, "_PAUSE", 0.01)
+    calls: list[int] = []
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        calls.append(len(calls))
+        if len(calls) < 3:
+            raise OSError("no ledger")
+        assert connection.told == []
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection([record(0)])
+    runner, _ = await start(decorate(handle, on_assigned=came), connection)
+    runner.assigned({P0: 1})
+    await connection.until(1)
+    assert calls == [0, 1, 2]
+    text = [r.getMessage().partition("handle: ")[2] for r in caplog.records]
+    assert text == [
+        "on_assigned failed for orders[0]: it is called again in 0.01 s, and their records wait",
+        "on_assigned failed for orders[0]: it is called again in 0.02 s, and their records wait",
+    ]
+
+
+async def test_an_on_assigned_that_takes_too_long_is_cancelled_and_called_again(start: Run) -> None:
+    clock = VirtualClock()
+    ended: list[str] = []
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        if ended:
+            return
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.append("cancelled")
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection([record(0)])
+    runner, _ = await start(decorate(handle, on_assigned=came, timeout=5), connection, timers=clock)
+    runner.assigned({P0: 1})
+    await turns()
+    clock.move(4.9)
+    await turns()
+    assert ended == []
+    clock.move(5.1)
+    await turns()
+    assert (ended, connection.told) == (["cancelled"], [])
+    clock.move(6.2)
+    await connection.until(1)
+
+
+async def test_a_slow_on_assigned_is_said_to_be_slow(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+    clock = VirtualClock()
+    gate = asyncio.Event()
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        await gate.wait()
+
+    async def handle(record: Record) -> None: ...
+
+    runner, _ = await start(decorate(handle, on_assigned=came), FakeConnection(), timers=clock)
+    runner.assigned({P0: 1})
+    await turns()
+    clock.move(30.0)
+    assert "on_assigned has been running for 30 s; records of orders[0] wait for it" in caplog.text
+    gate.set()
+
+
+@pytest.mark.parametrize("how", ["raises", "hangs"])
+async def test_a_partition_goes_whatever_its_hook_does(
+    how: str, start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock = VirtualClock()
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        if how == "hangs":
+            await asyncio.Event().wait()
+        raise OSError("disk full")
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection()
+    runner, _ = await start(decorate(handle, on_revoked=went), connection, timers=clock)
+    runner.assigned({P0: 1})
+    await turns()
+    runner.revoke(*P0, 30.0)
+    await turns()
+    if how == "hangs":
+        assert connection.gone == []
+        clock.move(29.9)
+        await turns()
+        assert connection.gone == []
+        clock.move(30.0)
+        await turns()
+    assert connection.gone == [P0]
+    assert "on_revoked failed for orders[0]; the partitions are given back all the same" in caplog.text
+
+
+async def test_a_partition_that_goes_while_its_on_assigned_runs(start: Run) -> None:
+    said: list[Any] = []
+    gate = asyncio.Event()
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        said.append(("came", partitions))
+        await gate.wait()
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        said.append(("went", partitions))
+
+    async def handle(record: Record) -> None:
+        said.append(record.partition)
+
+    connection = FakeConnection([record(0), record(7, partition=1)])
+    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
+    runner.assigned({P0: 1, P1: 1})
+    await turns()
+    runner.revoke(*P0, 30.0)
+    await turns()
+    assert (said, connection.gone) == ([("came", [P0, P1])], [])
+    gate.set()
+    await connection.until(2)
+    await turns()
+    assert sorted(said[1:], key=str) == [("went", [P0]), 1]
+    assert connection.gone == [P0]
+    assert connection.outcomes == {0: "release", 7: "ack"}
+
+
+async def test_a_partition_that_goes_while_its_on_assigned_fails_is_not_tried_again(start: Run) -> None:
+    clock = VirtualClock()
+    calls: list[Any] = []
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        calls.append(partitions)
+        raise OSError("no ledger")
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        raise AssertionError("it never came")
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection()
+    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection, timers=clock)
+    runner.assigned({P0: 1})
+    await turns()
+    runner.revoke(*P0, 30.0)
+    clock.move(1.0)
+    await turns()
+    assert (calls, connection.gone) == ([[P0]], [P0])
+
+
+async def test_a_partition_that_goes_before_its_on_assigned_ends_is_put_away_afterwards(start: Run) -> None:
+    clock = VirtualClock()
+    said: list[Any] = []
+    gate = asyncio.Event()
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        said.append(("came", partitions))
+        await gate.wait()
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        said.append(("went", partitions))
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection()
+    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection, timers=clock)
+    runner.assigned({P0: 1, P1: 1})
+    await turns()
+    runner.revoke(*P0, 5.0)
+    await turns()
+    for now in (4.9, 5.2):
+        assert connection.gone == []
+        clock.move(now)
+        await turns()
+    assert connection.gone == [P0]
+    runner.assigned({P0: 3, P1: 1})  # it is back
+    await turns()
+    assert said == [("came", [P0, P1])]
+    gate.set()
+    await turns()
+    assert said == [("came", [P0, P1]), ("went", [P0]), ("came", [P0])]
+    assert connection.gone == [P0]
+
+
+async def test_what_comes_while_the_group_is_left_is_not_told(start: Run) -> None:
+    said: list[Any] = []
+    gate = asyncio.Event()
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        said.append(("came", partitions))
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        said.append(("went", partitions))
+
+    async def handle(record: Record) -> None: ...
+
+    class SlowConnection(FakeConnection):
+        async def close(self) -> None:
+            await gate.wait()
+            await super().close()
+
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), SlowConnection())
+    runner.assigned({P0: 1})
+    await turns()
+    runner.stop()
+    await turns()
+    assert said == [("came", [P0]), ("went", [P0])]
+    runner.assigned({P0: 1, P1: 2})  # its last owner leaves, too
+    await turns()
+    gate.set()
+    async with asyncio.timeout(20):
+        await task
+    assert said == [("came", [P0]), ("went", [P0])]
+
+
+async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: Run) -> None:
+    gate = asyncio.Event()
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        await gate.wait()
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection()
+    runner, task = await start(decorate(handle, on_revoked=went), connection)
+    runner.assigned({P0: 1})
+    await turns()
+    runner.stop()
+    await turns()
+    assert not connection.closed
+    gate.set()
+    async with asyncio.timeout(20):
+        await task
+    assert connection.closed
+
+    gate.clear()
+    connection = FakeConnection()
+    runner, task = await start(decorate(handle, on_revoked=went), connection)
+    runner.assigned({P0: 1})
+    await turns()
+    runner.stop()
+    await turns()
+    runner.abort()
+    async with asyncio.timeout(20):
+        await task
+    assert connection.closed
+
+
+@dataclass
+class Paid:
+    type: Literal["paid"] = "paid"
+
+
+@pytest.mark.parametrize("handlers", [1, 2])
+async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(handlers: int, start: Run) -> None:
+    """A thread cannot be cancelled: what its on_assigned made is there, and has to be put away."""
+    said: list[Any] = []
+    begun, gate = threading.Event(), threading.Event()
+
+    def came(partitions: list[tuple[str, int]]) -> None:
+        begun.set()
+        assert gate.wait(20)
+        said.append(("came", partitions))
+
+    def went(partitions: list[tuple[str, int]]) -> None:
+        said.append(("went", partitions))
+
+    async def handle(record: Record) -> None: ...
+
+    async def book(event: Paid) -> None: ...
+
+    team = [decorate(handle, on_assigned=came, on_revoked=went), decorate(book, on_assigned=nothing)]
+    (member,) = combine(team[:handlers])
+    connection = FakeConnection([record(0)])
+    runner, task = await start(member, connection)
+    runner.assigned({P0: 1})
+    async with asyncio.timeout(20):
+        await eventually(begun.is_set, interval=0.001)
+    runner.stop()
+    await turns()
+    assert not connection.closed
+    gate.set()
+    async with asyncio.timeout(20):
+        await task
+    assert said == [("came", [P0]), ("went", [P0])]
+    assert connection.outcomes == {0: "release"}, "nothing is begun any more"
+
+
+@pytest.mark.parametrize("failing", [False, True])
+async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
+    failing: bool, start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Nor does one that hangs hold up who ends at once."""
+    begun, gate = threading.Event(), threading.Event()
+    calls: list[Any] = []
+
+    def came(partitions: list[tuple[str, int]]) -> None:
+        calls.append(partitions)
+        begun.set()
+        assert gate.wait(20)
+        raise OSError("no disk")
+
+    def went(partitions: list[tuple[str, int]]) -> None:
+        raise AssertionError("it never came")
+
+    async def handle(record: Record) -> None: ...
+
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), FakeConnection())
+    runner.assigned({P0: 1})
+    async with asyncio.timeout(20):
+        await eventually(begun.is_set, interval=0.001)
+    runner.stop()
+    await turns()
+    if failing:
+        gate.set()
+    else:
+        runner.abort()
+    async with asyncio.timeout(10):
+        await task
+    gate.set()
+    assert calls == [[P0]]
+    assert "called again" not in caplog.text
+
+
+@pytest.mark.slow
+async def test_what_a_hook_raises_as_all_ends_is_nobodys() -> None:
+    """Its task must not be found by the garbage collector, with an exception that nobody has looked at."""
+    loop = asyncio.get_running_loop()
+    unheard: list[dict[str, Any]] = []
+    loop.set_exception_handler(lambda _, context: unheard.append(context))
+
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        raise ValueError("no state")
+
+    waits = asyncio.ensure_future(Calls("test", loop).call(came, [P0], None))
+    await asyncio.sleep(0)  # it is begun
+    await asyncio.sleep(0)  # the hook has raised, and whoever waits for it has not heard yet
+    waits.cancel()
+    await asyncio.wait([waits])
+    assert waits.cancelled()
+    del waits
+    gc.collect()
+    assert unheard == []
+
+
+async def test_an_on_assigned_does_not_hold_up_the_end(start: Run) -> None:
+    async def came(partitions: list[tuple[str, int]]) -> None:
+        await asyncio.Event().wait()
+
+    async def went(partitions: list[tuple[str, int]]) -> None:
+        raise AssertionError("it never came")
+
+    async def handle(record: Record) -> None: ...
+
+    connection = FakeConnection([record(0)])
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
+    runner.assigned({P0: 1})
+    await turns()
+    runner.stop()
+    async with asyncio.timeout(20):
+        await task
+    assert connection.outcomes == {0: "release"}
+
+
+@pytest.mark.parametrize("kind", ["async", "thread"])
+async def test_prune_is_called_now_and_then_with_the_durable_offsets(
+    kind: str, start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock = VirtualClock()
+    said: list[dict[tuple[str, int], int]] = []
+
+    def prune(floors: dict[tuple[str, int], int]) -> None:
+        said.append(floors)
+        if len(said) == 1:
+            raise OSError("no database")
+
+    async def prune_async(floors: dict[tuple[str, int], int]) -> None:
+        prune(floors)
+
+    async def handle(record: Record) -> None: ...
+
+    async def at(seconds: float, calls: int) -> None:
+        clock.move(seconds)
+        await turns()
+        async with asyncio.timeout(20):
+            while len(said) < calls:
+                await asyncio.sleep(0.001)
+        await asyncio.sleep(0.01)
+        assert len(said) == calls
+
+    connection = FakeConnection()
+    handler = decorate(handle, prune=prune if kind == "thread" else prune_async, prune_every=300)
+    runner, task = await start(handler, connection, timers=clock)
+    await at(59, 0)
+    await at(60, 0)  # nothing is durable yet
+    connection.committed = {P0: 7}
+    await at(360, 1)
+    assert "prune failed, and is called again in 300 s" in caplog.text
+    connection.committed = {P0: 9}
+    await at(659, 1)
+    await at(661, 2)
+    assert said == [{P0: 7}, {P0: 9}]
+    runner.stop()
+    async with asyncio.timeout(20):
+        await task
+    await at(5_000, 2)
+
+
+@pytest.mark.parametrize("hook", ["x", lambda: None, lambda a, b: None])
+@pytest.mark.parametrize("field", ["on_assigned", "on_revoked", "prune"])
+def test_hooks_that_make_no_sense(field: str, hook: Any) -> None:
+    with pytest.raises(InvalidArgumentError) as caught:
+        options(**{field: hook})
+    assert caught.value.metadata["field"] == field

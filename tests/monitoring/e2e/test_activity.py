@@ -1,0 +1,34 @@
+"""The last hour and the health of real brokers."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import holdfast
+from holdfast.rpc.services.monitoring import activity
+from tests.support.brokers import three
+
+
+@pytest.mark.slow
+async def test_the_history_survives_the_leader_that_made_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(activity, "SAMPLE_SECONDS", 0.05)
+    async with three(tmp_path) as (brokers, _):
+        addresses = [broker.client_address for broker in brokers]
+        async with asyncio.timeout(60), holdfast.connect(addresses) as bus:
+            while not any(sample.commit_p99 for sample in (await bus.activity()).samples):
+                await bus.publish("t", b"x")
+            while (health := await bus.cluster_health()).may_fail != 1:
+                await asyncio.sleep(0.05)
+            before = await bus.activity()
+            old = health.leader_id
+            await next(broker for broker in brokers if broker.settings.node_id == old).stop()
+            while (health := await bus.cluster_health()).leader_id in (None, old) or health.may_fail != 0:
+                await asyncio.sleep(0.05)
+            after = await bus.activity()
+    assert [broker.node_id for broker in health.brokers if broker.role == "unreachable"] == [old]
+    assert old in [each.leader_id for each in after.elections[:-1]]
+    assert after.elections[-1].leader_id == health.leader_id
+    assert after.samples[0].time <= before.samples[-1].time
+    assert after.samples[0].data_bytes > 0

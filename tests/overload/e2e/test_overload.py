@@ -1,0 +1,205 @@
+"""A whole broker without room: what is held up, and what gets through."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import threading
+
+import grpc
+import pytest
+
+import holdfast
+from holdfast.chaos import released
+from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
+from holdfast.cluster.raft.membership.founding import Founding
+from holdfast.common.priorities import Priority
+from holdfast.errors import InvalidArgumentError
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.process import call_intake, server
+from holdfast.rpc.settings import Limits
+from holdfast.v1 import bus_pb2, records_pb2
+from tests.support.brokers import error_of, single
+
+
+def transaction(*topics, size=1):
+    records = [records_pb2.Record(value=bytes(size))]
+    appends = [bus_pb2.TopicRecords(topic=topic, records=records) for topic in topics]
+    return bus_pb2.TransactRequest(transaction_id=os.urandom(16), appends=appends)
+
+
+async def refusal(call):
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await call
+    return error_of(caught.value)[1:]
+
+
+def waits_of(shedder, monkeypatch):
+    """A queue that gets an item whenever a request begins to wait for room: whether it may be refused."""
+    waits, wait = asyncio.Queue(), shedder.wait
+
+    async def watched(*arguments, **named):
+        waits.put_nowait(named["refuse"])
+        await wait(*arguments, **named)
+
+    monkeypatch.setattr(shedder, "wait", watched)
+    return waits
+
+
+@pytest.fixture
+async def running(tmp_path):
+    """Services, stubs and a client of a broker that soon gives up holding a call without a deadline."""
+    async with (
+        single(tmp_path, limits={"default_deadline_ms": 200}) as (broker, client),
+        holdfast.connect(broker.client_address) as bus,
+    ):
+        await broker.wait_level()
+        await client.publish(b"first")
+        yield broker._services, client, bus
+
+
+async def test_a_transaction_that_only_publishes_uses_the_quota(running):
+    _, client, bus = running
+    await bus.set_quota((await bus.check_access()).identity, bytes_per_second=1_000)
+    large = transaction("t", size=100_000)
+    await client.bus.Transact(large, timeout=20)
+    assert (await refusal(client.bus.Transact(transaction("t"))))[0] == "QUOTA_EXCEEDED"
+    await client.replay()  # the first one is applied
+    assert (await client.bus.Transact(large)).repeated_call, "what was done is not refused"
+
+
+async def test_no_topic_of_a_transaction_is_refused_for_the_quota_that_another_one_uses(running):
+    _, client, bus = running
+    await bus.create_topic("audit")
+    await bus.set_quota((await bus.check_access()).identity, bytes_per_second=1_000)
+    await client.bus.Transact(transaction("t", "audit", size=100_000), timeout=20)
+    assert (await refusal(client.bus.Transact(transaction("audit"))))[0] == "QUOTA_EXCEEDED"
+
+
+async def test_a_quota_of_zero_is_refused(running):
+    with pytest.raises(InvalidArgumentError, match="remove the grant"):
+        await running[2].set_quota("billing", requests_per_second=0)
+
+
+async def test_a_backlog_limit_holds_up_transactions_unless_they_consume(running):
+    _, client, bus = running
+    async with bus.subscribe("t", "slow", initial="earliest") as member:
+        record = await anext(aiter(member))
+        await bus.update_topic("t", backlog=[holdfast.BacklogLimit("slow", max_records=1)])
+        reason, facts = await refusal(client.bus.Transact(transaction("t")))
+        assert (reason, facts["group"]) == ("OVERLOADED", "slow")
+        async with bus.transaction() as tx:
+            tx.publish("t", b"second")
+            tx.consume(record)
+    assert await client.replay() == [b"first", b"second"]
+
+
+async def test_transactions_that_only_publish_have_the_priority_of_their_topics(running):
+    services, client, bus = running
+    await bus.create_topic("urgent", priority="critical")
+    services.node.intake.shedder.enter(1 << 30, Priority.NORMAL)
+    assert (await refusal(client.bus.Transact(transaction("t"))))[1]["cause"] == "load"
+    await client.bus.Transact(transaction("t", "urgent"), timeout=20)
+    services.node.intake.shedder.leave(1 << 30, Priority.NORMAL)
+    assert (services.node.intake.shedder.calls, services.node.intake.shedder.bytes) == (0, 0)
+
+
+async def test_a_transaction_that_consumes_passes_when_critical_records_fill_the_broker(running):
+    services, client, bus = running
+    admission, everything = services.node.admission, Limits().max_inflight_bytes * 9 // 8
+    admission.enter(everything, urgent=True)
+    waiting = asyncio.create_task(admission.enter_wait(1, urgent=True))
+    assert (await refusal(client.bus.Transact(transaction("t"))))[0] == "OVERLOADED"
+    async with bus.subscribe("t", "g", initial="earliest") as member, bus.transaction() as tx:
+        tx.consume(await anext(aiter(member)))
+        for _ in range(8):  # more than the room that is kept
+            tx.publish("t", bytes(1_000_000))
+    assert not waiting.done()
+    admission.leave(everything)
+    await waiting
+    admission.leave(1)
+
+
+async def test_polls_that_wait_leave_room_for_acks(tmp_path):
+    async with single(tmp_path, delivery={"max_sessions": 1}) as (_, client):
+        await client.publish(b"a")
+        request = bus_pb2.ReceiveRequest(group="g", wait_ms=60_000, definition={"topics": ["t"]})
+        (received,) = (await client.bus.Receive(request)).records
+        polls = [asyncio.ensure_future(refusal(client.bus.Receive(request))) for _ in range(2)]
+        (refused,), (waiting,) = await asyncio.wait(polls, return_when=asyncio.FIRST_COMPLETED)
+        assert refused.result()[0] == "OVERLOADED"
+        assert not (await client.bus.Settle(bus_pb2.SettleRequest(acks=[received.token]))).refused
+        waiting.cancel()
+
+
+@pytest.mark.not_with_secure("the first release knows no certificates")
+async def test_a_client_of_the_first_release_waits_for_room(tmp_path, released_tree, monkeypatch):
+    program = "import sys, holdfast\nwith holdfast.connect_sync(sys.argv[1]) as bus: bus.publish('t', b'old')"
+    async with single(tmp_path) as (broker, client):
+        shedder = broker._services.node.intake.shedder
+        waits = waits_of(shedder, monkeypatch)
+        shedder.enter(1 << 30, Priority.NORMAL)
+        env = os.environ | released.environment(released_tree)
+        old = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", program, broker.client_address, env=env
+        )
+        assert await waits.get() is False
+        assert (await refusal(client.publish(b"new", takes_refusals=True)))[0] == "OVERLOADED"
+        shedder.leave(1 << 30, Priority.NORMAL)
+        assert await old.wait() == 0
+        assert waits.qsize() == 1, "the old client sent nothing again"
+        assert await client.replay() == [b"old"]
+
+
+async def test_a_broker_sets_up_its_queues_and_bounds(tmp_path, monkeypatch):
+    made, make = [], call_intake.server
+    monkeypatch.setattr(
+        call_intake, "server", lambda options: made.append((dict(options), make(options))) or made[0][1]
+    )
+    async with single(tmp_path, limits={"read_ahead_bytes": 100_000}) as (broker, client):
+        ((options, running),) = made
+        assert (options["grpc.http2.lookahead_bytes"], options["grpc.http2.bdp_probe"]) == (100_000, 0)
+        assert {path.encode() for path in server.URGENT} <= running._server._requests.keys()
+        async with asyncio.timeout(30):
+            while (
+                not broker._services.node.intake.shedder._queue().entries
+            ):  # the log's waits reach the shedder
+                await client.publish(b"x")
+
+
+FAIR = holdfast.GroupDefinition(topics=["t"], ordering="key", fair_by="key")
+
+
+async def create_critical_topic(bus, client):
+    assert (await bus.create_topic("urgent", priority="critical")).priority == "critical"
+
+
+async def create_fair_group(bus, client):
+    assert (await bus.create_group("g", FAIR)).definition.fair_by == "key"
+
+
+async def join_fair_group(bus, client):
+    async with bus.join("g", FAIR) as member:
+        await anext(aiter(member))
+
+
+async def receive_of_fair_group(bus, client):
+    definition = {"topics": ["t"], "ordering": "ORDERING_KEY", "fair_by": "key"}
+    request = bus_pb2.ReceiveRequest(group="g", wait_ms=60_000, definition=definition)
+    assert (await client.bus.Receive(request)).records
+
+
+@pytest.mark.not_with_secure("grants wait for the feature level")
+@pytest.mark.parametrize(
+    "call", [create_critical_topic, create_fair_group, join_fair_group, receive_of_fair_group]
+)
+async def test_calls_wait_for_the_feature_level_of_a_new_cluster(tmp_path, monkeypatch, call):
+    """The level is held back until the call waits for it."""
+    awaited, wait, is_new = threading.Event(), FeatureLevel.wait, AutomaticChanges._is_new
+    monkeypatch.setattr(FeatureLevel, "wait", lambda *given: awaited.set() or wait(*given))
+    monkeypatch.setattr(Founding, "_level", lambda _: 1)
+    monkeypatch.setattr(AutomaticChanges, "_is_new", lambda *both: awaited.is_set() and is_new(*both))
+    async with single(tmp_path) as (broker, client), holdfast.connect(broker.client_address) as bus:
+        await client.publish(b"x")
+        await call(bus, client)

@@ -1,0 +1,199 @@
+"""Checks, in virtual time, that publishes with idempotency keys keep to pauses and priorities."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, cast
+
+import pytest
+
+from holdfast import Ack
+from holdfast.client.options import ClientOptions
+from holdfast.client.publishing.producers import Producers
+from holdfast.client.transport.backoff import Backoff
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.effects import Effects
+from holdfast.client.transport.history import KnownHistory
+from holdfast.common.priorities import Priority, priority_of
+from holdfast.errors import ClosedError, DeadlineExceededError, OverloadedError
+from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
+from tests.support.clocks import in_virtual_time
+
+TOPICS = {
+    "alarms": records_pb2.PRIORITY_CRITICAL,
+    "orders": records_pb2.PRIORITY_NORMAL,
+    "logs": records_pb2.PRIORITY_BULK,
+}
+both_ways_to_be_bulk = pytest.mark.parametrize(("topic", "priority"), [("alarms", "bulk"), ("logs", None)])
+
+
+class Rig:
+    """Holds a producer, and answers in place of its connection."""
+
+    address = "broker:7450"
+    history = KnownHistory()
+    effects = Effects(jitter=lambda: 0.0)
+
+    def __init__(self, **options: Any) -> None:
+        self.producers = Producers(cast(Connection, self), ClientOptions(**options))
+        self.producer = self.producers.keyed
+        self.pause_ms = 0
+        self.refuses_bulk = False
+        self.refused = asyncio.Event()
+        self.stored: list[bytes] = []
+        self.priorities: list[int] = []
+        self._began = self.producer.loop.time()
+
+    @property
+    def seconds(self) -> float:
+        return round(self.producer.loop.time() - self._began, 2)
+
+    def publish(
+        self, topic: str, value: bytes, priority: str | None = None, timeout: float | None = None
+    ) -> asyncio.Future[Ack]:
+        return self.producer.publish(topic, value, None, None, None, timeout, value[:8], priority)
+
+    def backoff(self) -> Backoff:
+        return Backoff(jitter=self.effects.jitter)
+
+    async def call(self, method: Any, request: topics_pb2.GetTopicRequest, *_: Any) -> topics_pb2.Topic:
+        topic = topics_pb2.Topic()
+        topic.limits.idempotency_ttl_ms = 3_600_000
+        topic.limits.priority = TOPICS[request.name]
+        return topic
+
+    async def attempt(self, method: Any, request: bus_pb2.PublishRequest, *_: Any) -> bus_pb2.PublishResponse:
+        if self.refuses_bulk and priority_of(TOPICS[request.topic], request.priority) == Priority.BULK:
+            self.refused.set()
+            raise OverloadedError("no room for bulk", metadata={"cause": "load"}, retry_after_ms=10_000)
+        response = bus_pb2.PublishResponse(pause_ms=self.pause_ms)
+        for record in request.records:
+            response.positions.add(offset=len(self.stored))
+            self.stored.append(record.value)
+            self.priorities.append(request.priority)
+        return response
+
+
+@pytest.mark.parametrize("when_refused", ["wait", "fail"])
+@in_virtual_time
+async def test_a_hint_slows_down_publishes_that_are_awaited_one_at_a_time(when_refused: str) -> None:
+    rig = Rig(when_refused=when_refused)
+    rig.pause_ms = 1000
+    for number in range(3):
+        await rig.publish("orders", b"%d" % number)
+        assert rig.seconds == number
+    await rig.publish("logs", b"another topic")
+    await rig.producer.close()
+    assert rig.seconds == 2
+
+
+@pytest.mark.parametrize("end", ["flush", "close"])
+@in_virtual_time
+async def test_a_pause_does_not_prolong_timeouts(end: str) -> None:
+    rig = Rig(delivery_timeout=5)
+    rig.pause_ms = 20_000
+    await rig.publish("orders", b"0")
+    with pytest.raises(DeadlineExceededError):
+        await rig.publish("orders", b"1", timeout=1)
+    assert rig.seconds == 1
+    late = rig.publish("orders", b"2")
+    await getattr(rig.producer, end)()
+    with pytest.raises(DeadlineExceededError, match="nothing was stored"):
+        await late
+    assert (rig.seconds, rig.stored, rig.producers.buffered) == (6, [b"0"], 0)
+
+
+@in_virtual_time
+async def test_an_abort_ends_a_pause() -> None:
+    rig = Rig()
+    rig.pause_ms = 20_000
+    await rig.publish("logs", b"0")
+    paused = rig.publish("logs", b"1")
+    await asyncio.wait([paused], timeout=1)
+    await rig.producer.abort(ClosedError("closed"))
+    with pytest.raises(ClosedError):
+        await paused
+    assert (rig.seconds, rig.producers.buffered) == (1, 0)
+
+
+@both_ways_to_be_bulk
+@pytest.mark.parametrize("critical", ["critical", None])
+@in_virtual_time
+async def test_critical_records_pass_a_full_buffer_of_refused_bulk_ones(
+    topic: str, priority: str | None, critical: str | None
+) -> None:
+    rig = Rig(max_buffered_bytes=1000, batch_bytes=300)
+    rig.refuses_bulk = True
+    values = [b"%d" % number * 200 for number in range(6)]
+    bulk = [rig.publish(topic, value, priority) for value in values[2:5]]
+    await rig.refused.wait()
+    with pytest.raises(OverloadedError, match="max_buffered_bytes"):
+        await rig.publish(topic, values[5], priority)
+    await asyncio.gather(*[rig.publish("alarms", value, critical) for value in values[:2]])
+    assert rig.seconds == 0
+    rig.refuses_bulk = False
+    await rig.producers.drain()
+    assert rig.seconds == 10
+    await asyncio.gather(*bulk)
+    assert (rig.stored, rig.producers.buffered) == (values[:5], 0)
+
+
+@both_ways_to_be_bulk
+@in_virtual_time
+async def test_a_refusal_of_bulk_records_fails_no_others(topic: str, priority: str | None) -> None:
+    rig = Rig(when_refused="fail")
+    rig.refuses_bulk = True
+    with pytest.raises(OverloadedError):
+        await rig.publish(topic, b"refused", priority)
+    rig.refuses_bulk = False
+    await rig.publish("alarms", b"0")
+    await rig.publish("orders", b"1")
+    for name, word in [("orders", "bulk"), ("logs", None)]:
+        with pytest.raises(OverloadedError, match="no room for bulk"):
+            await rig.publish(name, b"unsent", word)
+    assert (rig.seconds, rig.stored) == (0, [b"0", b"1"])
+
+
+@in_virtual_time
+async def test_records_keep_their_order_and_own_priority_when_their_topic_has_one() -> None:
+    rig = Rig()
+    await asyncio.gather(rig.publish("logs", b"0"), rig.publish("logs", b"1"))
+    rig.publish("logs", b"2")
+    rig.publish("logs", b"3", "bulk")
+    rig.publish("logs", b"4")
+    await rig.producer.flush()
+    rig.publish("alarms", b"5")  # looked up while the producer closes
+    await rig.producer.close()
+    assert rig.stored == [b"%d" % number for number in range(6)]
+    assert rig.priorities == [0, 0, 0, Priority.BULK, 0, 0]
+
+
+@in_virtual_time
+async def test_records_behind_a_refused_call_fail_at_once_if_the_caller_chose_so() -> None:
+    rig = Rig(when_refused="fail", batch_bytes=300)
+    rig.refuses_bulk = True
+    for future in [rig.publish("logs", b"%d" % number * 200) for number in range(3)]:
+        with pytest.raises(OverloadedError, match="no room for bulk"):
+            await future
+    assert (rig.seconds, rig.producers.buffered) == (0, 0)
+
+
+@in_virtual_time
+async def test_a_failed_lookup_does_not_fail_the_records_that_came_during_it() -> None:
+    rig = Rig(delivery_timeout=30)
+    look_up = rig.call
+
+    async def time_out(method: Any, request: Any, timeout: float) -> None:
+        rig.call = look_up
+        await asyncio.sleep(timeout)
+        raise DeadlineExceededError("no broker answers")
+
+    rig.call = time_out
+    early = rig.publish("orders", b"early")
+    await asyncio.sleep(29)
+    late = rig.publish("orders", b"late")
+    with pytest.raises(DeadlineExceededError):
+        await early
+    await late
+    assert rig.stored == [b"late"]
+    assert rig.producers.buffered == 0

@@ -1,0 +1,50 @@
+"""Runs the tasks of the Django project in ``shop/`` with a real worker."""
+
+import pytest
+
+from tests.support.waiting import eventually_sync
+from tests.tasks.e2e.conftest import running, waiting
+
+
+@pytest.mark.slow
+def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path, capfd):
+    def manage(*arguments):
+        return running(endpoint, "django", *arguments, DJANGO_SETTINGS_MODULE="shop.settings")
+
+    bus.create_topic("finished")
+    with manage("shell", "-c", "import shop.enqueue") as process:
+        assert process.wait(60) == 0
+    bus.publish("tasks.default", "no JSON", key="text")
+    for name in ("os.mkdir", "this.s", "library.lazy", "shop.tasks.no_task", "shop.tasks.not_deployed"):
+        call = {"id": "1", "task": name, "args": [str(tmp_path / "made")], "kwargs": {}}
+        bus.publish("tasks.default", call, key=name)
+
+    with manage("holdfast_worker", "--concurrency", "2") as process:
+        eventually_sync(lambda: len(bus.delayed("tasks.default")) == 1)
+        eventually_sync(
+            lambda: process.poll() or waiting(bus, "tasks.default") + waiting(bus, "tasks.mail") == 0
+        )
+        process.terminate()
+        assert process.wait(60) == 0
+
+    assert sorted(record.value.decode() for record in bus.replay("finished")) == [
+        "add: 3",
+        "add: soon",
+        "flaky: 1.0",
+        "flaky: ZeroDivisionError",
+        "greet: hello Zoë",
+        "index: indexed",
+        "leave: SystemExit",
+        "leave: SystemExit",
+    ]
+    assert {dead.key: dead.attempts for dead in bus.dead_letters("tasks.dead")} == {
+        None: 2,
+        b"text": 1,
+        b"os.mkdir": 2,
+        b"this.s": 2,
+        b"library.lazy": 2,
+        b"shop.tasks.no_task": 1,
+        b"shop.tasks.not_deployed": 2,
+    }
+    assert not (tmp_path / "made").exists()
+    assert "Zen of Python" not in capfd.readouterr().out

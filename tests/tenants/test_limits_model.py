@@ -1,0 +1,74 @@
+"""Limits of tenants in any run: kept over all members together, and by every new leader."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from holdfast.storage.retries import State
+from holdfast.v1 import bus_pb2
+from tests.support.live_kit import Place
+from tests.support.live_model import KEY, NONE, Model, Worker
+
+AT_ONCE = 2
+A_SECOND = 5
+
+
+class Limited(Model):
+    """A run in which keys are tenants. Members come, go and die, and leaders change, as in any other."""
+
+    def __init__(self, seed: int, ordering: int) -> None:
+        super().__init__(seed, ordering)
+        wanted = bus_pb2.GroupDefinition()
+        wanted.CopyFrom(self.definition)
+        wanted.fair_by = "key"
+        wanted.tenant_concurrency = AT_ONCE
+        wanted.tenant_rate = A_SECOND
+        self.definition = wanted
+        #: Of each tenant, how many records more than its rate this leader has handed out, and when it was so.
+        self.ahead: dict[bytes, tuple[float, float]] = {}
+        self.most: Counter[bytes] = Counter()
+
+    def check_handed(self, worker: Worker, place: Place, key: bytes, attempts: int) -> None:
+        super().check_handed(worker, place, key, attempts)
+        now = self.world.now
+        ahead, then = self.ahead.get(key, (0.0, now))
+        ahead = max(0.0, ahead - (now - then) * A_SECOND) + 1
+        self.ahead[key] = ahead, now
+        row = self.world.retries(*place[:2]).get(place[2])
+        if row is not None and row.state == State.SUSPECT:
+            return  # its member died with it: it comes again at once, and counts
+        has = [at for other in self.workers for at in other.works_on() if self.keys[at] == key]
+        assert len({*has, place}) <= AT_ONCE, f"{place} beside {has}"
+        assert ahead < 2, f"{ahead} records of {key!r} more than its rate allows"
+        self.most[key] = max(self.most[key], len({*has, place}))
+
+    def fail_over(self) -> None:
+        super().fail_over()
+        self.ahead.clear()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+@settings(max_examples=60, deadline=None)
+@given(seed=st.integers(0, 1 << 40))
+def test_limits_are_kept_in_any_run(ordering: int, seed: int) -> None:
+    model = Limited(seed, ordering)
+    for _ in range(model.draw.randint(20, 250)):
+        model.turn()
+    model.finish()
+
+
+@pytest.mark.slow
+def test_the_model_sees_tenants_at_their_limit() -> None:
+    """Runs in which nobody comes near a limit prove nothing."""
+    at_limit = 0
+    for seed in range(20):
+        model = Limited(seed, NONE)
+        for _ in range(200):
+            model.turn()
+        at_limit += AT_ONCE in model.most.values()
+    assert at_limit > 5

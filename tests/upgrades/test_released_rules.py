@@ -1,0 +1,129 @@
+"""At a released feature level every release does with each log entry what the first one with it does."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections import Counter
+from dataclasses import asdict
+from pathlib import Path
+from random import Random
+
+import msgspec
+import pytest
+
+from holdfast.chaos import released
+from holdfast.cluster.commands import decode_entry
+from holdfast.cluster.configuration import Configuration, Member
+from holdfast.cluster.levels import FIRST
+from holdfast.cluster.state.limits import limits_of
+from holdfast.errors import StorageError
+from holdfast.v1 import log_pb2
+from tests.support import applying
+from tests.support.applying import Change, Follower, History, Outcome, Report
+from tests.support.random_log import RandomLog
+
+#: More of them by hand: HOLDFAST_SEEDS=500 pytest ...
+SEEDS = int(os.environ.get("HOLDFAST_SEEDS", "24"))
+ENTRIES = 150
+
+#: Bounds that histories reach; every other one has the level's own.
+SMALL = {
+    "max_topics": 3,
+    "max_partitions": 6,
+    "max_groups": 3,
+    "max_members_per_group": 2,
+    "max_members": 3,
+    "max_flows": 5,
+    "max_retries": 4,
+    "max_marks_per_topic": 6,
+    "max_marks": 9,
+    "max_settled_ahead": 8,
+    "max_settle_runs": 4,
+    "max_settle_retries": 4,
+    "max_dead_bytes": 5,
+    "max_transaction_bytes": 60,
+    "max_producers": 4,
+    "max_batches_per_append": 2,
+    "step_rows": 2,
+    "scan_rows": 3,
+}
+
+#: Operations that are done whatever they ask for.
+NEVER_REFUSED = {"expire_producers", "expire_marks", "sweep"}
+
+
+@pytest.fixture(params=sorted(released.OF_LEVEL))
+def released_level(request: pytest.FixtureRequest, released_tree: Path) -> tuple[int, Path]:
+    """A feature level, and the source of a release whose newest one it is."""
+    return request.param, released.source(released.OF_LEVEL[request.param])
+
+
+@pytest.mark.slow
+def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, Path]) -> None:
+    level, tree = released_level
+    histories = []
+    ours = []
+    seen: Counter[tuple[str, bool]] = Counter()
+    for seed in range(SEEDS):
+        history, outcome = _draw(level, seed, SMALL if seed % 2 else {})
+        histories.append(history)
+        ours.append(outcome)
+        for entry, change in zip(history.entries, outcome.changes, strict=True):
+            seen.update(_kinds(entry, change))
+    # Of each operation some were done and some refused: otherwise a difference might not be seen.
+    for kind in RandomLog.KINDS:
+        assert seen[kind, False] >= SEEDS // 4, kind
+        assert seen[kind, True] >= SEEDS // 4 or kind in NEVER_REFUSED, kind
+
+    theirs = _apply_by(tree, histories)
+    ours_too = asdict(limits_of(level))
+    # Those that came later bound operations that the level does not have.
+    assert {name: ours_too[name] for name in theirs.limits} == theirs.limits
+    for seed, (mine, expected) in enumerate(zip(ours, theirs.outcomes, strict=True)):
+        for number, (change, other) in enumerate(zip(mine.changes, expected.changes, strict=True)):
+            assert change == other, f"seed {seed}, entry {number + 1}: {_difference(change, other)}"
+        assert mine.snapshot == expected.snapshot, f"seed {seed}: the snapshot"
+
+
+def _draw(level: int, seed: int, limits: dict[str, int]) -> tuple[History, Outcome]:
+    """Random entries, each drawn to suit what the ones before it gave."""
+    configuration = b"" if level == FIRST else Configuration((Member("n1"),), level).encode()
+    history = History(limits, [], configuration)
+    follower = Follower(limits, configuration)
+    log = RandomLog(Random(seed), lambda: follower.w)
+    changes = []
+    for _ in range(ENTRIES):
+        history.entries.append(log.entry())
+        changes.append(follower.apply(history.entries[-1]))
+    return history, Outcome(changes, follower.stream())
+
+
+def _difference(ours: Change, theirs: Change) -> str:
+    """The rows in which two changes differ, ours first; all of a change when its rows agree."""
+    pairs = zip((ours, theirs), (theirs, ours), strict=True)
+    rows = [[row for row in one.rows if row not in other.rows] for one, other in pairs]
+    return f"{rows[0]} != {rows[1]}" if any(rows) else f"{ours} != {theirs}"
+
+
+def _kinds(entry: bytes, change: Change) -> list[tuple[str, bool]]:
+    """Each operation of an entry, and whether it was refused."""
+    try:
+        ops = decode_entry(entry)[1]
+    except StorageError:
+        return []
+    refused = [log_pb2.OpResult.FromString(result).HasField("error") for result in change.results]
+    return [(each.op.WhichOneof("op") or "", error) for each, error in zip(ops, refused, strict=True)]
+
+
+def _apply_by(tree: Path, histories: list[History]) -> Report:
+    done = subprocess.run(
+        [sys.executable, applying.__file__],
+        input=msgspec.msgpack.encode(histories),
+        env=os.environ | released.environment(tree),
+        stdout=subprocess.PIPE,
+        check=True,
+        timeout=100,
+    )
+    return msgspec.msgpack.decode(done.stdout, type=Report)
