@@ -13,7 +13,7 @@ from holdfast.chaos.replayed_group import OUTPUT, ReplayedGroup
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.client.handlers.subscriber import Ordering, Semantics
+from holdfast.client.model.groups import Ordering, Semantics
 from holdfast.errors import HoldfastError, UnknownReplayError
 
 _T = TypeVar("_T")

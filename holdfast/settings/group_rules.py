@@ -56,7 +56,7 @@ def check_together(definition: Any) -> None:
         _require(definition.tenant_concurrency is None, "tenant_concurrency", text)
     if not definition.dead_letter:
         text = "is missing: that is where records go after retry.attempts"
-        _require(not definition.retry.attempts, "dead_letter", text)
+        _require(not (definition.retry and definition.retry.attempts), "dead_letter", text)
         _require(
             definition.on_filter_error != "dead_letter", "dead_letter", "is missing: on_filter_error needs it"
         )

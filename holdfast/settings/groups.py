@@ -11,6 +11,8 @@ _DAY = 86_400
 DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
 #: This replaces both for a group with tenants or a filter, which has to read far ahead.
 MAX_UNACKED_FAR = 1_000_000
+#: The heartbeat interval is a third of this timeout. A shorter one would be dominated by network jitter.
+ACK_TIMEOUT_BOUNDS = (5, _DAY)
 
 _SETTINGS = (
     Setting(
@@ -97,13 +99,12 @@ _SETTINGS = (
         zero="the group has no such topic",
         wire="dead_letter_topic",
     ),
-    # The heartbeat interval is a third of this timeout. A shorter one would be dominated by network jitter.
     Setting(
         "ack_timeout",
         units.Seconds(),
         "Redeliver a member's records when the member is silent for this long.",
         default=30.0,
-        bounds=(5, _DAY),
+        bounds=ACK_TIMEOUT_BOUNDS,
         wire="ack_timeout_ms",
     ),
     Setting(
@@ -178,3 +179,4 @@ _SETTINGS = (
     ),
 )
 GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
+RETRY_SETTINGS = {each.name.removeprefix("retry."): each for each in _SETTINGS if "." in each.name}

@@ -13,7 +13,13 @@ _UP_TO_100_YEARS = (0, 36_500 * _DAY_MS)
 DEFAULT_TOMBSTONE_TTL_MS = _DAY_MS
 
 PARTITIONS = Setting(
-    "partitions", units.Count(), "The number of partitions.", default=1, bounds=(1, 1_024), fixed=True
+    "partitions",
+    units.Count(),
+    "The number of partitions.",
+    default=1,
+    bounds=(1, 1_024),
+    fixed=True,
+    flags=("--partitions", "-p"),
 )
 
 #: The fields of the message ``TopicLimits``.

@@ -9,9 +9,13 @@ from pathlib import Path
 import msgspec
 
 from holdfast.rpc import settings
-from scripts.reference import markdown
+from scripts.reference import markdown, topic_and_group_settings
 
 _INTRODUCTION = """# Settings
+
+This page lists the settings of [brokers](#brokers), [topics](#topics) and [groups](#groups).
+
+## Brokers
 
 A broker reads its settings from a TOML file, from variables such as `HOLDFAST_RAFT_HEARTBEAT_MS`, and from
 `holdfast serve --set NAME=VALUE`. Each of these sources overrides the one before it. Names that end in
@@ -59,7 +63,8 @@ def page() -> str:
     ]
     if unexplained := [name for name, _, meaning, _ in rows if not meaning]:
         raise ValueError(f"settings without a comment: {', '.join(unexplained)}")
-    return _INTRODUCTION + markdown.table(("setting", "default", "meaning", "at the limit"), rows)
+    table = markdown.table(("setting", "default", "meaning", "at the limit"), rows)
+    return f"{_INTRODUCTION}{table}\n{topic_and_group_settings.section()}"
 
 
 def _settings() -> Iterator[tuple[str, object, str]]:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
-from holdfast.cli.commands.group import Attempts, DeadLetter, Ordering
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
 from holdfast.cli.framework.times import parse_seconds
 
 
@@ -49,14 +48,17 @@ def consume(
         ),
     ] = None,
     ordering: Annotated[
-        Ordering | None,
+        Literal["partition", "key", "none"] | None,
         typer.Option(
             "--ordering",
             help="The ordering of a new group. An existing group must already have this ordering.",
         ),
     ] = None,
     attempts: Attempts = None,
-    dead_letter: DeadLetter = None,
+    dead_letter: Annotated[
+        str | None,
+        typer.Option("--dead-letter", metavar="TOPIC", help="The topic for dead letters, or 'none'."),
+    ] = None,
     name: Annotated[
         str,
         typer.Option(
@@ -89,6 +91,6 @@ def consume(
         limit=limit,
         idle=idle,
         name=name,
-        wants=MemberRequest(member, None if ordering is None else ordering.value, attempts, dead_letter),
+        wants=MemberRequest(member, ordering, attempts, dead_letter),
     )
     with_client(endpoints, lambda bus: print_group(bus, request, as_json=as_json))

@@ -10,8 +10,7 @@ from typing import Annotated
 import typer
 
 import holdfast
-from holdfast.cli.commands.group import Attempts
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.errors import FailedPreconditionError
 

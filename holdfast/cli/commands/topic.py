@@ -7,121 +7,24 @@ from typing import Annotated, Any
 
 import typer
 
-from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts, parse_backlogs
+from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import (
-    DEFAULT_ENDPOINTS,
-    Endpoints,
-    Json,
-    PriorityOption,
-    Rank,
-    Timeout,
-    parse_size,
-)
-from holdfast.cli.framework.times import parsing
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.output.printing import note, say
-from holdfast.text.durations import parse_duration_us
+from holdfast.settings.topics import PARTITIONS, TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.text.sizes import counted, human_bytes
 
 app = typer.Typer(help="Create, list, describe, update, compact and delete topics.", no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")]
-Retention = Annotated[
-    str | None,
-    typer.Option(
-        "--retention",
-        metavar="DURATION",
-        help="Remove records that are older than this, such as 7d. 'none' keeps all records.",
-    ),
-]
-RetentionSize = Annotated[
-    str | None,
-    typer.Option(
-        "--retention-size",
-        metavar="SIZE",
-        help="Remove the oldest records when a partition exceeds this size, such as 10GiB. 'none' sets "
-        "no limit.",
-    ),
-]
-MaxRecord = Annotated[
-    str | None,
-    typer.Option(
-        "--max-record",
-        metavar="SIZE",
-        help="The maximum size of a record, such as 1MiB. 'none' uses the broker's default.",
-    ),
-]
-IdempotencyTtl = Annotated[
-    str | None,
-    typer.Option(
-        "--idempotency-ttl",
-        metavar="DURATION",
-        help="How long brokers remember idempotency keys, from 1s to 7d. 'none' refuses such keys.",
-    ),
-]
-Backlog = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--backlog",
-        metavar="GROUP=LIMIT",
-        help="Slow down producers as a group's lag approaches this limit, and refuse them at the "
-        "limit. Give a number of records (100000), an age (5m) or both (100000,5m). May be "
-        "repeated. 'none' removes all limits.",
-    ),
-]
-CompactAfter = Annotated[
-    str | None,
-    typer.Option(
-        "--compact-after",
-        metavar="DURATION",
-        help="Keep only the latest record of each key, once that record is this old, such as 1h. "
-        "'none' turns compaction off.",
-    ),
-]
-TombstoneTtl = Annotated[
-    str | None,
-    typer.Option(
-        "--tombstone-ttl",
-        metavar="DURATION",
-        help="Keep a tombstone (an empty value) for this long after the key's older records were "
-        "removed. Default: 1d.",
-    ),
-]
-ArchiveAfter = Annotated[
-    str | None,
-    typer.Option(
-        "--archive-after",
-        metavar="DURATION",
-        help="Move records of this age to the archive, such as 1d. They stay readable. 'none' moves no "
-        "further records.",
-    ),
-]
 _TIMEOUT = 10.0
 
 
 @app.command("create")
+@setting_options(TOPIC_SETTINGS, creates=True)
 def create(
     name: Name,
-    partitions: Annotated[
-        int,
-        typer.Option(
-            "--partitions",
-            "-p",
-            min=1,
-            max=1024,
-            metavar="N",
-            help="The number of partitions, which cannot be changed later.",
-        ),
-    ] = 1,
-    retention: Retention = None,
-    retention_size: RetentionSize = None,
-    max_record: MaxRecord = None,
-    idempotency_ttl: IdempotencyTtl = None,
-    backlog: Backlog = None,
-    priority: PriorityOption = None,
-    compact_after: CompactAfter = None,
-    tombstone_ttl: TombstoneTtl = None,
-    archive_after: ArchiveAfter = None,
     if_not_exists: Annotated[
         bool,
         typer.Option(
@@ -131,17 +34,15 @@ def create(
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
+    **given: Any,
 ) -> None:
     """Create a topic."""
-    limits = _limits(retention, retention_size, max_record, idempotency_ttl, backlog, priority)
-    limits |= _ages(compact_after, tombstone_ttl, archive_after)
+    settings = {"partitions": PARTITIONS.default} | parse_options(TOPIC_SETTINGS.values(), given)
     from holdfast.cli.framework.session import with_client
 
     topic = with_client(
         endpoints,
-        lambda bus: bus.create_topic(
-            name, partitions=partitions, if_not_exists=if_not_exists, timeout=timeout, **limits
-        ),
+        lambda bus: bus.create_topic(name, if_not_exists=if_not_exists, timeout=timeout, **settings),
     )
     _show(topic, as_json)
 
@@ -180,32 +81,22 @@ def describe(
 
 
 @app.command("update")
+@setting_options(TOPIC_SETTINGS, creates=False)
 def update(
     name: Name,
-    retention: Retention = None,
-    retention_size: RetentionSize = None,
-    max_record: MaxRecord = None,
-    idempotency_ttl: IdempotencyTtl = None,
-    backlog: Backlog = None,
-    priority: PriorityOption = None,
-    compact_after: CompactAfter = None,
-    tombstone_ttl: TombstoneTtl = None,
-    archive_after: ArchiveAfter = None,
     yes: Annotated[
         bool, typer.Option("--yes", "-y", help="Do not ask for confirmation before records are deleted.")
     ] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
+    **given: Any,
 ) -> None:
     """Change a topic's settings. Options that you omit keep their values."""
-    changes = _limits(retention, retention_size, max_record, idempotency_ttl, backlog, priority)
-    changes |= _ages(compact_after, tombstone_ttl, archive_after)
+    changes = parse_options(TOPIC_LIMITS, given)
     if not changes:
-        raise typer.BadParameter(
-            "nothing to change: give --retention, --retention-size, --max-record, --idempotency-ttl, "
-            "--backlog, --priority, --compact-after, --tombstone-ttl or --archive-after."
-        )
+        options = ", ".join(each.option for each in TOPIC_LIMITS)
+        raise typer.BadParameter(f"nothing to change: give one of {options}.")
     from holdfast.cli.actions.trimming import lost_by
     from holdfast.cli.framework.session import with_client
 
@@ -291,67 +182,12 @@ async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) 
     return topic
 
 
-def _limits(
-    retention: str | None,
-    retention_size: str | None,
-    max_record: str | None,
-    idempotency_ttl: str | None,
-    backlog: list[str] | None,
-    priority: Rank | None,
-) -> dict[str, Any]:
-    """The limits that were given, 0 for "none"."""
-    found: dict[str, Any] = {}
-    for option, text, name in (
-        ("--retention", retention, "retention_ms"),
-        ("--idempotency-ttl", idempotency_ttl, "idempotency_ttl_ms"),
-    ):
-        if text is not None:
-            with parsing(option):
-                found[name] = 0 if text == "none" else parse_duration_us(text) // 1000
-    for option, text, name in (
-        ("--retention-size", retention_size, "retention_bytes"),
-        ("--max-record", max_record, "max_record_bytes"),
-    ):
-        if text is not None:
-            found[name] = 0 if text == "none" else parse_size(text, option)
-    if backlog:
-        found["backlog"] = [] if backlog == ["none"] else parse_backlogs(backlog)
-    if priority is not None:
-        found["priority"] = priority.value
-    return found
-
-
-def _ages(compact_after: str | None, tombstone_ttl: str | None, archive_after: str | None) -> dict[str, int]:
-    """Return the settings of compaction and the archive that were given, 0 for "none"."""
-    found: dict[str, int] = {}
-    for option, text, name in (
-        ("--compact-after", compact_after, "compact_after_ms"),
-        ("--tombstone-ttl", tombstone_ttl, "tombstone_ttl_ms"),
-        ("--archive-after", archive_after, "archive_after_ms"),
-    ):
-        if text == "none" and name != "tombstone_ttl_ms":
-            found[name] = 0
-        elif text is not None:
-            with parsing(option):
-                # To brokers 0 means "off" or "the default", which is not what "0s" asks for.
-                found[name] = max(1, parse_duration_us(text) // 1000)
-    return found
-
-
 def _as_dict(topic: Any) -> dict[str, Any]:
     # A limit that is not set is null, not 0.
     found: dict[str, Any] = {
         "name": topic.name,
-        "partitions": topic.partitions,
-        "max_record_bytes": topic.max_record_bytes or None,
-        "retention_ms": topic.retention_ms or None,
-        "retention_bytes": topic.retention_bytes or None,
-        "idempotency_ttl_ms": topic.idempotency_ttl_ms or None,
+        **{name: getattr(topic, name) or None for name in TOPIC_SETTINGS},
         "backlog": limits_as_dicts(topic) or None,
-        "priority": topic.priority,
-        "compact_after_ms": topic.compact_after_ms or None,
-        "tombstone_ttl_ms": topic.tombstone_ttl_ms or None,
-        "archive_after_ms": topic.archive_after_ms or None,
         "created_at": topic.created_at.isoformat(),
     }
     if topic.partition_info:

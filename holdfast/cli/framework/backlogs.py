@@ -1,52 +1,20 @@
-"""The option ``--backlog``, and how limits of groups' backlogs are shown."""
+"""Shows the backlog limits of a topic."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-import typer
-
-from holdfast.text.durations import human_duration, parse_duration_us
+from holdfast.text.durations import human_duration
 
 if TYPE_CHECKING:
-    from holdfast import BacklogLimit, GroupBacklog, TopicInfo
+    from holdfast import GroupBacklog, TopicInfo
 
-_HINT = "'--backlog'"
 _STATES = {
     "no group": "the group does not exist, so producers are not slowed",
     "not read": "the group does not read this topic, so producers are not slowed",
     "no members": "the group has no members, so the limit stops applying after a minute",
 }
-
-
-def parse_backlogs(given: Iterable[str]) -> list[BacklogLimit]:
-    """Return the limits that ``ledger=100000``, ``ledger=5m`` or ``ledger=100000,5m`` stand for.
-
-    Raises:
-        typer.BadParameter: one is none of these.
-    """
-    from holdfast import BacklogLimit
-
-    found = []
-    for text in given:
-        group, equals, limits = text.partition("=")
-        numbers = {"max_records": 0, "max_lag_ms": 0}
-        for limit in limits.split(","):
-            name = "max_records" if limit.strip().isdecimal() else "max_lag_ms"
-            try:
-                number = int(limit) if name == "max_records" else parse_duration_us(limit) // 1_000
-            except ValueError:
-                number = 0
-            if not (group and equals and number) or numbers[name]:
-                raise typer.BadParameter(
-                    f"{text!r}: write GROUP=100000 (records), GROUP=5m (age of the oldest) or "
-                    "GROUP=100000,5m; neither may be 0.",
-                    param_hint=_HINT,
-                )
-            numbers[name] = number
-        found.append(BacklogLimit(group, **numbers))
-    return found
 
 
 def limits_as_dicts(topic: TopicInfo) -> list[dict[str, Any]]:

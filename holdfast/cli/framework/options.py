@@ -11,6 +11,7 @@ import typer
 
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.common.local_addresses import LOCAL
+from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.text import places, sizes
 
 if TYPE_CHECKING:
@@ -44,6 +45,12 @@ PriorityOption = Annotated[
         "--priority",
         help="An overloaded broker refuses bulk records first and critical records last.",
         show_default=False,
+    ),
+]
+Attempts = Annotated[
+    int | None,
+    typer.Option(
+        "--attempts", metavar="N", min=0, help=f"{GROUP_SETTINGS['retry.attempts'].help} 0 retries forever."
     ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]

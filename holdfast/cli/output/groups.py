@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from datetime import datetime
+from operator import attrgetter
 from typing import Any
 
 from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
 from holdfast.cli.output import group_diagnosis
 from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.units import Seconds
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, readable
@@ -181,7 +184,7 @@ def _summary(group: GroupInfo) -> str:
     else:
         parts.append(_retrying(definition))
         if definition.ack_timeout is not None:
-            parts.append(f"ack timeout {_duration(_seconds(definition.ack_timeout) or 0)}")
+            parts.append(f"ack timeout {Seconds().format(definition.ack_timeout)}")
     if definition.where:
         fate = (
             f"go to {definition.dead_letter}"
@@ -210,7 +213,7 @@ def _tenants(definition: GroupDefinition) -> str:
 
 def _retrying(definition: GroupDefinition) -> str:
     retry = definition.retry
-    first, longest = (_duration(seconds or 0.0) for seconds in (retry.initial, retry.maximum))
+    first, longest = (Seconds().format(seconds or 0.0) for seconds in (retry.initial, retry.maximum))
     pauses = f"after {first}" if first == longest else f"after {first} to {longest}"
     if not retry.attempts:
         return f"failed records are retried {pauses}, without limit"
@@ -220,30 +223,18 @@ def _retrying(definition: GroupDefinition) -> str:
 
 
 def _definition(definition: GroupDefinition) -> dict[str, Any]:
-    retry, start = definition.retry, definition.start
-    return {
-        "topics": list(definition.topics),
-        "patterns": list(definition.patterns),
-        "exclude": list(definition.exclude or ()),
-        "semantics": _semantics(definition),
-        "ordering": definition.ordering,
-        "attempts": retry.attempts,
-        "initial_ms": _ms(retry.initial),
-        "maximum_ms": _ms(retry.maximum),
-        "multiplier": retry.multiplier,
-        "jitter": retry.jitter,
-        "dead_letter": definition.dead_letter or None,
-        "ack_timeout_ms": _ms(_seconds(definition.ack_timeout)),
-        "max_lease_ms": _ms(_seconds(definition.max_lease)),
-        "start": _time(start) if isinstance(start, datetime) else start and str(start),
-        "max_unacked": definition.max_unacked,
-        "max_retrying": definition.max_retrying,
-        "fair_by": definition.fair_by,
-        "tenant_rate": definition.tenant_rate,
-        "tenant_concurrency": definition.tenant_concurrency,
-        "where": definition.where,
-        "on_filter_error": definition.on_filter_error,
-    }
+    found: dict[str, Any] = {}
+    for setting in GROUP_SETTINGS.values():
+        name, value = setting.name.removeprefix("retry."), attrgetter(setting.name)(definition)
+        if isinstance(setting.unit, Seconds):
+            found[f"{name}_ms"] = None if value is None else setting.to_wire(value)
+        elif setting.unit.is_list:
+            found[name] = list(value or ())
+        elif value and name in ("semantics", "start"):
+            found[name] = setting.format(value)
+        else:
+            found[name] = None if value == "" else value
+    return found
 
 
 def _reads(definition: GroupDefinition) -> str:
@@ -253,20 +244,6 @@ def _reads(definition: GroupDefinition) -> str:
 
 def _semantics(definition: GroupDefinition) -> str:
     return (definition.semantics or "").replace("_", "-")
-
-
-def _duration(seconds: float) -> str:
-    return human_duration(round(seconds * 1000)) if seconds else "0s"
-
-
-def _seconds(duration: object) -> float | None:
-    """Narrow the type of a definition's duration, which the definition has converted to seconds."""
-    assert duration is None or isinstance(duration, int | float)
-    return duration
-
-
-def _ms(seconds: float | None) -> int | None:
-    return None if seconds is None else round(seconds * 1000)
 
 
 def _time(moment: datetime) -> str:

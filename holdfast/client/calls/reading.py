@@ -30,6 +30,7 @@ from holdfast.client.model.types import Batch, Payload_co, Record
 from holdfast.client.tables.table import Table, TableClient
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_level
+from holdfast.common.feature_levels import BOOKMARKS
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.arguments import is_merged
@@ -42,7 +43,6 @@ _GET_CUT: Method[bus_pb2.GetCutRequest, bus_pb2.GetCutResponse] = Method(
     "EventBus", "GetCut", bus_pb2.GetCutResponse
 )
 
-_BOOKMARKS_LEVEL = 5
 
 _T = TypeVar("_T")
 
@@ -228,8 +228,8 @@ class ReadingCalls(Calls):
                 skips_removed=join,
             )
             if follow or bookmark is not None:
-                feature, field = "merged replays that follow or resume", "follow" if follow else "resume"
-                await check_level(self._connected, feature, field, timeout, _BOOKMARKS_LEVEL)
+                feature = BOOKMARKS._replace(field="follow" if follow else "resume")
+                await check_level(self._connected, [feature], timeout)
         try:
             async with aclosing(reading.batches(on_missed)) as items:
                 async for item in items:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import grpc
 from google.protobuf.field_mask_pb2 import FieldMask
@@ -28,6 +29,7 @@ from holdfast.client.transport.endpoint import (
 from holdfast.client.transport.feature_level import check_topic_level
 from holdfast.common.priorities import priority_of
 from holdfast.errors import DeadlineExceededError, HoldfastError, TopicExistsError, UnknownTopicError
+from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.v1 import cluster_pb2, topics_pb2
 
 _ROLES = {
@@ -161,12 +163,16 @@ async def _ask(endpoint: Endpoint, timeout: float) -> ClusterInfo | HoldfastErro
 
 def to_topic_info(topic: topics_pb2.Topic) -> TopicInfo:
     """Convert a topic from its wire form."""
+    limits: dict[str, Any] = {
+        each.name: each.unit.from_wire(getattr(topic.limits, each.field)) for each in TOPIC_LIMITS
+    }
+    limits |= {
+        "backlog": from_limits(topic.limits.backlog),
+        "priority": priority_of(topic.limits.priority).word,
+    }
     return TopicInfo(
         name=topic.name,
         partitions=topic.partitions,
-        max_record_bytes=topic.limits.max_record_bytes,
-        retention_ms=topic.limits.retention_ms,
-        retention_bytes=topic.limits.retention_bytes,
         created_at=from_us(topic.created_at_us),
         partition_info=tuple(
             [
@@ -176,13 +182,8 @@ def to_topic_info(topic: topics_pb2.Topic) -> TopicInfo:
                 for part in topic.partition_info
             ]
         ),
-        idempotency_ttl_ms=topic.limits.idempotency_ttl_ms,
-        backlog=from_limits(topic.limits.backlog),
         backlogs=from_backlogs(topic.backlogs),
-        priority=priority_of(topic.limits.priority).word,
-        compact_after_ms=topic.limits.compact_after_ms,
-        tombstone_ttl_ms=topic.limits.tombstone_ttl_ms,
-        archive_after_ms=topic.limits.archive_after_ms,
+        **limits,
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from typing_extensions import deprecated
@@ -11,27 +11,22 @@ from typing_extensions import deprecated
 from holdfast.client.calls.topic_requests import Admin, to_topic_info
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.compaction import CompactionProgress
-from holdfast.client.model.inputs import I64, to_whole
+from holdfast.client.model.inputs import to_whole
 from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_ms
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.client.options import ClientOptions
-from holdfast.common.priorities import Priority, parse_priority
 from holdfast.errors import HoldfastError, InvalidArgumentError
+from holdfast.settings import units
+from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
+from holdfast.settings.wire import write_setting
 from holdfast.v1 import topics_pb2
 
 logger = logging.getLogger(__name__)
 
-#: The settings of a topic with their defaults, in the order in which the calls take them.
-_DEFAULTS: dict[str, Any] = {
-    "max_record_bytes": 0,
-    "retention_ms": 0,
-    "retention_bytes": 0,
-    "idempotency_ttl_ms": 0,
-    "backlog": (),
-    "priority": "normal",
-}
-#: The durations that brokers keep when an update lacks them, in the order in which the calls take them.
-_OPTIONAL = ("compact_after_ms", "tombstone_ttl_ms", "archive_after_ms")
+#: Brokers reset these settings when an update lacks them. They keep those whose fields are optional.
+_RESET_IF_ABSENT = [
+    field.name for field in topics_pb2.TopicLimits.DESCRIPTOR.fields if not field.has_presence
+]
 
 
 class TopicCalls:
@@ -89,17 +84,7 @@ class TopicCalls:
             TopicExistsError: the topic exists already.
             InvalidArgumentError: name, partitions or limits are invalid.
         """
-        limits = new_topic_limits(
-            max_record_bytes=max_record_bytes,
-            retention_ms=retention_ms,
-            retention_bytes=retention_bytes,
-            idempotency_ttl_ms=idempotency_ttl_ms,
-            backlog=backlog,
-            priority=priority,
-            compact_after_ms=compact_after_ms,
-            tombstone_ttl_ms=tombstone_ttl_ms,
-            archive_after_ms=archive_after_ms,
-        )
+        limits = new_topic_limits(**_named(locals()))
         number = to_whole(partitions, "partitions")
         created = await self._administrator.create_topic(name, number, limits, if_not_exists, timeout)
         self._forget(name)
@@ -158,9 +143,7 @@ class TopicCalls:
             UnknownTopicError: the topic does not exist.
             InvalidArgumentError: a value exceeds a limit of the cluster.
         """
-        given = (max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority)
-        limits, unnamed = _named_limits(given)
-        _set_optional(limits, (compact_after_ms, tombstone_ttl_ms, archive_after_ms))
+        limits, unnamed = _changes(_named(locals()))
         updated = await self._administrator.change_topic(name, limits, unnamed, timeout)
         self._forget(name)
         return updated
@@ -190,9 +173,7 @@ class TopicCalls:
             UnknownTopicError: the topic does not exist.
             InvalidArgumentError: a value exceeds a limit of the cluster.
         """
-        given = (max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority)
-        limits, unnamed = _named_limits(given)
-        _set_optional(limits, (compact_after_ms, tombstone_ttl_ms, archive_after_ms))
+        limits, unnamed = _changes(_named(locals()))
         before = await self._administrator.topic(name, timeout)
         updated = await self._administrator.update_topic(name, limits, timeout)
         self._forget(name)
@@ -272,12 +253,11 @@ class TopicCalls:
 
 def new_topic_limits(**settings: Any) -> topics_pb2.TopicLimits:
     """Check the settings of ``create_topic``, and return their wire form."""
-    optional = [settings.pop(name, 0) or None for name in _OPTIONAL]
-    for unknown in sorted(settings.keys() - _DEFAULTS.keys()):
+    for unknown in sorted(settings.keys() - {each.name for each in TOPIC_LIMITS}):
         raise InvalidArgumentError(f"a topic has no setting {unknown}", metadata={"field": unknown})
-    limits = _limits(**(_DEFAULTS | settings))
-    _set_optional(limits, optional)
-    return limits
+    return _limits(
+        {name: value for name, value in settings.items() if value not in (0, "") or name in _RESET_IF_ABSENT}
+    )
 
 
 def warn_of_kept_settings(topic: TopicInfo, limits: topics_pb2.TopicLimits) -> None:
@@ -286,7 +266,7 @@ def warn_of_kept_settings(topic: TopicInfo, limits: topics_pb2.TopicLimits) -> N
     for setting in (field.name for field, _ in limits.ListFields()):
         has, wanted = getattr(topic, setting), getattr(asked, setting)
         same = set(has) == set(wanted) if setting == "backlog" else has == wanted
-        if not same and wanted != _DEFAULTS.get(setting, 0):
+        if not same and wanted != TOPIC_SETTINGS[setting].default:
             differences.append(f"{setting} is {has!r}, not {wanted!r}")
     if differences:
         logger.warning(
@@ -297,36 +277,25 @@ def warn_of_kept_settings(topic: TopicInfo, limits: topics_pb2.TopicLimits) -> N
         )
 
 
-def _set_optional(limits: topics_pb2.TopicLimits, values: Sequence[Milliseconds | None]) -> None:
-    """Set the optional durations that are not None."""
-    for name, value in zip(_OPTIONAL, values, strict=True):
-        if value is not None:
-            setattr(limits, name, to_whole(to_ms(value, name), name, I64))
+def _named(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings among a call's arguments that are not None."""
+    return {each.name: arguments[each.name] for each in TOPIC_LIMITS if arguments.get(each.name) is not None}
 
 
-def _named_limits(values: Sequence[object]) -> tuple[topics_pb2.TopicLimits, list[str]]:
-    """Return the limits with defaults in place of None, and the names of the settings that were None."""
-    named = {name: value for name, value in zip(_DEFAULTS, values, strict=True) if value is not None}
-    return _limits(**(_DEFAULTS | named)), [name for name in _DEFAULTS if name not in named]
+def _changes(named: Mapping[str, Any]) -> tuple[topics_pb2.TopicLimits, list[str]]:
+    """Return the wire form of an update, and the names of the other settings that it would reset."""
+    return _limits(named), [name for name in _RESET_IF_ABSENT if name not in named]
 
 
-def _limits(
-    max_record_bytes: int,
-    retention_ms: Milliseconds,
-    retention_bytes: int,
-    idempotency_ttl_ms: Milliseconds,
-    backlog: Iterable[BacklogLimit],
-    priority: str,
-) -> topics_pb2.TopicLimits:
-    rank: Any = int(parse_priority(priority))
-    return topics_pb2.TopicLimits(
-        max_record_bytes=to_whole(max_record_bytes, "max_record_bytes"),
-        retention_ms=to_whole(to_ms(retention_ms, "retention_ms"), "retention_ms", I64),
-        retention_bytes=to_whole(retention_bytes, "retention_bytes", I64),
-        idempotency_ttl_ms=to_whole(
-            to_ms(idempotency_ttl_ms, "idempotency_ttl_ms"), "idempotency_ttl_ms", I64
-        ),
-        backlog=to_limits(backlog),
-        # Normal is what topics are without one.
-        priority=None if rank == Priority.NORMAL else rank,
-    )
+def _limits(named: Mapping[str, Any]) -> topics_pb2.TopicLimits:
+    limits = topics_pb2.TopicLimits()
+    for name, given in named.items():
+        setting = TOPIC_SETTINGS[name]
+        value = to_ms(given, name) if isinstance(setting.unit, units.Milliseconds) else given
+        if value == 0 and given != 0:
+            logger.warning("%s=%r means that %s; if you want that, pass 0", name, given, setting.zero)
+        if name == "backlog":
+            limits.backlog.extend(to_limits(given))
+        elif (name, value) != ("priority", "normal"):  # A topic without a priority is normal.
+            write_setting(limits, setting, value)
+    return limits

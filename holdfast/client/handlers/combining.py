@@ -12,16 +12,21 @@ from holdfast.client.handlers.calls import chain
 from holdfast.client.handlers.dispatch import Dispatcher, tags_of
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.errors import GroupConflictError
+from holdfast.settings.groups import GROUP_SETTINGS
 
 logger = logging.getLogger(__name__)
 
-#: A member has one value of these options: that of the first handler which sets the option.
-_FIRST = (
-    *("retry", "dead_letter", "ack_timeout", "start", "max_unacked", "on_filter_error", "breaker"),
-    *("fair_by", "tenant_rate", "tenant_concurrency", "on_unknown_type"),
-)
 #: Brokers would refuse one of two members that differ in these options.
 _EQUAL = ("semantics", "ordering", "where")
+#: A member has one value of these options: that of the first handler which sets the option.
+_FIRST = (
+    *("retry", "breaker", "on_unknown_type"),
+    *(
+        name
+        for name in GROUP_SETTINGS
+        if hasattr(Options, name) and name not in (*_EQUAL, "topics", "exclude")
+    ),
+)
 _HOOKS = ("on_assigned", "on_revoked", "prune")
 
 

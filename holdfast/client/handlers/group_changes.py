@@ -6,24 +6,15 @@ Old and new workers run side by side during a deploy, so topics and patterns are
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable
 from typing import NamedTuple
 
 from holdfast.client.model.groups import from_definition
+from holdfast.settings.group_rules import max_unacked_after
+from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.v1.bus_pb2 import GroupDefinition
 
 #: These fields are not taken over from the handler: they are fixed, unsafe to change, or only extended.
 _NOT_COPIED = ("topics", "patterns", "exclude", "semantics", "ordering", "where", "start")
-#: The default of ``max_unacked``, without and with tenants.
-_MAX_UNACKED = (50_000, 1_000_000)
-_FLAGS = {
-    "topics": "--topic",
-    "patterns": "--pattern",
-    "retry.initial": "--backoff",
-    "retry.maximum": "--backoff",
-}
-_RETRY = ("attempts", "initial", "maximum", "multiplier", "jitter")
-_OTHERS = ("dead_letter", "ack_timeout", "max_unacked", "fair_by", "tenant_rate", "tenant_concurrency")
 
 
 class Difference(NamedTuple):
@@ -64,9 +55,9 @@ def updated(has: GroupDefinition, wanted: GroupDefinition) -> GroupDefinition:
     if wanted.HasField("fair_by") and bool(wanted.fair_by) != bool(has.fair_by):
         for field in ("tenant_rate", "tenant_rate_seconds", "tenant_concurrency"):
             new.ClearField(field)
-        if not has.where and has.max_unacked >= _MAX_UNACKED[0]:
-            new.max_unacked = _MAX_UNACKED[bool(wanted.fair_by)]
     new.MergeFrom(settings)
+    if has.max_unacked and not wanted.max_unacked:
+        new.max_unacked = max_unacked_after(has, new)
     if not wanted.retry.HasField("max_ms"):
         new.retry.max_ms = max(new.retry.max_ms, new.retry.initial_ms)
     new.retry.initial_ms = min(new.retry.initial_ms, new.retry.max_ms)
@@ -85,27 +76,17 @@ def differences(has: GroupDefinition, new: GroupDefinition) -> list[Difference]:
 
 def update_command(group: str, has: GroupDefinition, new: GroupDefinition) -> str:
     """Return the command that makes the same change."""
-    flags: dict[str, Iterable[object]] = {}
-    for option, _, value in differences(has, new):
-        flag = _FLAGS.get(option) or "--" + option.removeprefix("retry.").replace("_", "-")
-        if flag == "--backoff":
-            flags[flag] = [f"{new.retry.initial_ms}ms..{new.retry.max_ms}ms"]
-        elif flag == "--ack-timeout":
-            flags[flag] = [f"{new.ack_timeout_ms}ms"]
-        elif value is None:
-            flags[flag] = [0 if flag == "--tenant-concurrency" else "none"]
-        else:
-            flags[flag] = value if isinstance(value, list) else [value]
-    words = [word for flag, values in flags.items() for value in values for word in (flag, str(value))]
-    return shlex.join(["holdfast", "group", "update", group, *words])
+    words = ["holdfast", "group", "update", group]
+    for name, _, value in differences(has, new):
+        setting = GROUP_SETTINGS[name]
+        written = setting.format(value)
+        for text in written if isinstance(written, list) else [written]:
+            words += [setting.option, str(text)]
+    return shlex.join(words)
 
 
 def _options(message: GroupDefinition) -> dict[str, object]:
     definition = from_definition(message)
-    return {
-        "topics": list(definition.topics),
-        "patterns": list(definition.patterns),
-        **{f"retry.{name}": getattr(definition.retry, name) for name in _RETRY},
-        **{name: getattr(definition, name) or None for name in _OTHERS},
-        "on_filter_error": definition.on_filter_error or "skip",
-    }
+    values = {name: setting.value_in(definition) for name, setting in GROUP_SETTINGS.items()}
+    values["dead_letter"] = definition.dead_letter or None
+    return {name: list(value) if isinstance(value, tuple) else value for name, value in values.items()}

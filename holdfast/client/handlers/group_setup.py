@@ -20,7 +20,8 @@ from holdfast.client.handlers.subscriber import Handler, Options
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_GROUP, GET_TOPIC, PUT_GROUP
-from holdfast.client.transport.feature_level import GROUPS_LEVEL, level_of
+from holdfast.client.transport.feature_level import level_of
+from holdfast.common.feature_levels import MEMBER_TOPICS
 from holdfast.conditions import Condition
 from holdfast.errors import (
     GroupConflictError,
@@ -160,10 +161,9 @@ class GroupSetup:
         sources = [change for change in changes if change.option in ("topics", "patterns")]
         if group.implicit:
             raise self._conflict(changes[0], f"plain subscribers use the group. Stop them, or run: {command}")
-        if sources and await level_of(connection) < GROUPS_LEVEL:
-            why = (
-                f"below feature level {GROUPS_LEVEL} old workers would get the new topics. Stop them, and run"
-            )
+        needed = MEMBER_TOPICS.level
+        if sources and await level_of(connection, None, needed) < needed:
+            why = f"below feature level {needed} old workers would get the new topics. Stop them, and run"
             raise self._conflict(sources[0], f"{why}: {command}")
         new.ClearField("where")
         described = ", ".join(map(str, changes))

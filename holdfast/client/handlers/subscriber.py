@@ -19,16 +19,26 @@ from holdfast.client.handlers.classify import OwnRule
 from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.hooks import Hook
 from holdfast.client.handlers.pruning import Prune
-from holdfast.client.model.groups import OnFilterError, Start, add_filter, to_start
+from holdfast.client.model.groups import (
+    OnFilterError,
+    Ordering,
+    Semantics,
+    Start,
+    TenantRate,
+    definition_message,
+    settings_in,
+    to_start,
+)
 from holdfast.client.model.inputs import check_name
 from holdfast.client.model.payload_tags import Shape, shapes_of
 from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, guarded
 from holdfast.client.model.retry import Retry
-from holdfast.client.model.tenants import TenantRate, add_tenants
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
+from holdfast.settings.group_rules import check_together
+from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.v1 import bus_pb2
 
 _log = logging.getLogger(__name__)
@@ -36,22 +46,10 @@ _log = logging.getLogger(__name__)
 P = ParamSpec("P")
 R = TypeVar("R")
 
-Ordering: TypeAlias = Literal["partition", "key", "none"]
-Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 OnUnknownType: TypeAlias = Literal["reject", "skip"]
 OnReplay: TypeAlias = Literal["run"] | Callable[..., Any]
 Around: TypeAlias = Callable[[Context], AbstractContextManager[Any] | AbstractAsyncContextManager[Any]]
 
-_ORDERINGS = {
-    "partition": bus_pb2.ORDERING_PARTITION,
-    "key": bus_pb2.ORDERING_KEY,
-    "none": bus_pb2.ORDERING_NONE,
-}
-_SEMANTICS = {
-    "at_least_once": bus_pb2.SEMANTICS_AT_LEAST_ONCE,
-    "at_most_once": bus_pb2.SEMANTICS_AT_MOST_ONCE,
-    "exactly_once": bus_pb2.SEMANTICS_EXACTLY_ONCE,
-}
 _MAX_CONCURRENCY = 10_000
 _DAY = 86_400.0
 #: Records held per member: one partition after another is worked through, so they come in bulk ...
@@ -111,8 +109,6 @@ class Options:
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
         _require(_is_name(self.group), "group", "must be a name")
-        _require(self.semantics in _SEMANTICS, "semantics", f"must be one of {', '.join(_SEMANTICS)}")
-        _require(self.ordering in _ORDERINGS, "ordering", f"must be one of {', '.join(_ORDERINGS)}")
         _require(_is_count(self.concurrency), "concurrency", f"must be 1 to {_MAX_CONCURRENCY}")
         _require(
             self.on_unknown_type in (None, "reject", "skip"), "on_unknown_type", "must be reject or skip"
@@ -123,16 +119,10 @@ class Options:
             _require(_is_count(self.prefetch, _MAX_PREFETCH), "prefetch", text)
             _require(self.prefetch >= self.at_once, "prefetch", text)
         to_prefetch_bytes(self.prefetch_bytes)
-        if self.max_unacked is not None:
-            most = 1_000_000 if self.fair_by or self.where else 200_000
-            _require(_is_count(self.max_unacked, most), "max_unacked", f"must be 1 to {most}")
-        self._check_tenants()
         _require(self.retry is None or isinstance(self.retry, Retry), "retry", "must be a Retry")
         _require(self.breaker is None or isinstance(self.breaker, Breaker), "breaker", "must be a Breaker")
         if self.timeout is not None:
             _require(0 < self.timeout < math.inf, "timeout", "must be more than 0 seconds")
-        if self.ack_timeout is not None:
-            _require(5 <= self.ack_timeout <= _DAY, "ack_timeout", "must be 5 seconds to a day")
         exceptions = all(isinstance(e, type) and issubclass(e, BaseException) for e in self.fatal)
         _require(exceptions, "fatal", "must be exception classes")
         _require(self.classify is None or callable(self.classify), "classify", "must be a function")
@@ -146,10 +136,8 @@ class Options:
         _require(1 <= self.prune_every <= _DAY, "prune_every", "must be 1 second to a day")
         if self.start is not None:
             to_start(self.start)
-        self._check_dead_letter()
+        self._check_group()
         self._check_on_replay()
-        if self.settled_before:
-            self._check_at_most_once()
 
     def _check_batch(self) -> None:
         waits = isinstance(self.max_wait, int | float) and 0 <= self.max_wait <= _MAX_WAIT
@@ -163,16 +151,19 @@ class Options:
         fits = self.at_once <= _MAX_PREFETCH
         _require(fits, "batch", f"times concurrency must be at most {_MAX_PREFETCH} records")
 
-    def _check_dead_letter(self) -> None:
-        if self.dead_letter is None:
-            needed = self.retry is not None and bool(self.retry.attempts)
-            _require(not needed, "dead_letter", "is missing: that is where records go after retry.attempts")
-            _require(
-                self.on_filter_error != "dead_letter", "dead_letter", "is missing: on_filter_error needs it"
-            )
-            return
-        _require(_is_name(self.dead_letter), "dead_letter", "must name a topic")
+    def _check_group(self) -> None:
+        for name, value in settings_in(self).items():
+            setting = GROUP_SETTINGS[name]
+            if setting.fixed:
+                setting.to_wire(value)  # A handler must name these, so None is refused too.
+            elif setting.bounds:
+                setting.check(value)
+        if self.settled_before:
+            _require(self.retry is None, "retry", "needs another semantics than at_most_once")
+            _require(self.breaker is None, "breaker", "needs another semantics than at_most_once")
+        _require(self.dead_letter is None or _is_name(self.dead_letter), "dead_letter", "must name a topic")
         _require(self.dead_letter not in self.topics, "dead_letter", "is one of the topics the handler reads")
+        check_together(self)
 
     def _check_on_replay(self) -> None:
         known = self.on_replay in (None, "run") or callable(self.on_replay)
@@ -183,24 +174,6 @@ class Options:
             "must be a function if there is on_assigned or on_revoked: a replay may bring records of "
             "partitions for which these hooks were not called",
         )
-
-    def _check_tenants(self) -> None:
-        """Check the tenant options. Fairness reorders records, which ordering by partition forbids."""
-        if self.fair_by:
-            _require(self.ordering != "partition", "fair_by", "needs ordering key or none")
-            _require(not self.settled_before, "fair_by", "needs another semantics than at_most_once")
-            return
-        text = "needs fair_by, which says what a tenant is: key, or the name of a header"
-        _require(self.tenant_rate is None, "tenant_rate", text)
-        _require(self.tenant_concurrency is None, "tenant_concurrency", text)
-
-    def _check_at_most_once(self) -> None:
-        """Refuse the options that need unsettled records: at most once, they are settled before delivery."""
-        text = "needs another semantics than at_most_once"
-        _require(self.ordering != "key", "ordering", f"by key {text}")
-        _require(self.retry is None, "retry", text)
-        _require(self.dead_letter is None, "dead_letter", text)
-        _require(self.breaker is None, "breaker", text)
 
     @property
     def settled_before(self) -> bool:
@@ -256,27 +229,12 @@ class Options:
         Raises:
             InvalidArgumentError: ``start`` is no place to start at, or ``where`` is no condition.
         """
-        made = bus_pb2.GroupDefinition(
-            topics=[topic for topic in self.topics if not _is_pattern(topic)],
-            patterns=[topic for topic in self.topics if _is_pattern(topic)],
-            semantics=_SEMANTICS[self.semantics],
-            ordering=_ORDERINGS[self.ordering],
-        )
-        if self.exclude:
-            made.exclude.patterns.extend(self.exclude)
-        if self.retry is not None:
-            made.retry.CopyFrom(self.retry.message())
-        if self.dead_letter is not None:
-            made.dead_letter_topic = self.dead_letter
-        if self.ack_timeout is not None:
-            made.ack_timeout_ms = round(self.ack_timeout * 1_000)
-        if self.max_unacked is not None:
-            made.max_unacked = self.max_unacked
-        add_tenants(made, self.fair_by, self.tenant_rate, self.tenant_concurrency)
-        add_filter(made, self.where, self.on_filter_error)
-        if self.start is not None:
-            made.start.CopyFrom(to_start(self.start, now_us))
-        return made
+        sources = {
+            "topics": [topic for topic in self.topics if not _is_pattern(topic)],
+            "patterns": [topic for topic in self.topics if _is_pattern(topic)],
+            "exclude": self.exclude or None,
+        }
+        return definition_message(settings_in(self) | sources, now_us)
 
 
 class Handler(Generic[P, R]):
@@ -508,42 +466,13 @@ def subscriber(
     Raises:
         InvalidArgumentError: an option or the decorated function is invalid.
     """
-    options = Options(
-        topics=_several(topics),
-        group=group,
-        exclude=_several(exclude),
-        payload=payload,
-        decode=decode,
-        semantics=semantics,
-        ordering=ordering,
-        concurrency=concurrency,
-        batch=batch,
-        max_wait=seconds_of(max_wait, "max_wait"),
-        prefetch=prefetch,
-        prefetch_bytes=prefetch_bytes,
-        retry=retry,
-        dead_letter=dead_letter,
-        create_dead_letter=create_dead_letter,
-        timeout=seconds_of(timeout, "timeout"),
-        breaker=breaker,
-        fatal=_several(fatal),
-        classify=classify,
-        around=around,
-        ack_timeout=seconds_of(ack_timeout, "ack_timeout"),
-        on_assigned=on_assigned,
-        on_revoked=on_revoked,
-        prune=prune,
-        prune_every=seconds_of(prune_every, "prune_every"),
-        start=start,
-        max_unacked=max_unacked,
-        fair_by=fair_by,
-        tenant_rate=tenant_rate,
-        tenant_concurrency=tenant_concurrency,
-        where=where,
-        on_filter_error=on_filter_error,
-        on_unknown_type=on_unknown_type,
-        on_replay=on_replay,
-    )
+    given = dict(locals())
+    del given["on_made"]
+    for name in ("topics", "exclude", "fatal"):
+        given[name] = _several(given[name])
+    for name in ("max_wait", "timeout", "ack_timeout", "prune_every"):
+        given[name] = seconds_of(given[name], name)
+    options = Options(**given)
     check_name(group, "group")
     for topic in options.topics:
         check_name(topic, "topics", pattern=True)

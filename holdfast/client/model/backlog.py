@@ -9,6 +9,7 @@ from typing import Literal
 from holdfast.client.model.inputs import I64, to_whole
 from holdfast.client.model.times import Milliseconds, to_ms
 from holdfast.errors import InvalidArgumentError
+from holdfast.settings.units import ParsedBacklog
 from holdfast.v1 import topics_pb2
 
 #: Whether a group's limit holds up producers, or why not.
@@ -59,14 +60,15 @@ class GroupBacklog:
     used: float
 
 
-def to_limits(wanted: Iterable[BacklogLimit]) -> list[topics_pb2.BacklogLimit]:
+def to_limits(wanted: Iterable[BacklogLimit | ParsedBacklog]) -> list[topics_pb2.BacklogLimit]:
     """Return limits as messages.
 
     Raises:
         InvalidArgumentError: they are something else.
     """
     found = []
-    for each in wanted:
+    for given in wanted:
+        each = BacklogLimit(*given) if isinstance(given, ParsedBacklog) else given
         if not isinstance(each, BacklogLimit):
             raise InvalidArgumentError(
                 f"backlog takes BacklogLimit(group, max_records=..., max_lag_ms=...), not {each!r}",

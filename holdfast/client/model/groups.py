@@ -6,24 +6,25 @@ a definition says only what its program cares about.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from fnmatch import fnmatchcase
 from typing import Any, Literal, TypeAlias, cast
 
 from holdfast.client.model.cut import Cut, from_cut
-from holdfast.client.model.inputs import U32, to_condition, to_whole
+from holdfast.client.model.inputs import to_condition
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, from_record_in_route
-from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
 from holdfast.client.model.times import Duration, moment, seconds_of
 from holdfast.common.missed import group_missed_in_words
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
+from holdfast.settings.groups import GROUP_SETTINGS, RETRY_SETTINGS
+from holdfast.settings.units import Seconds
+from holdfast.settings.wire import read_field, write_setting
 from holdfast.text.positions import is_relative
 from holdfast.v1 import bus_pb2, groups_pb2
 
@@ -31,19 +32,8 @@ Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 Ordering: TypeAlias = Literal["partition", "key", "none"]
 OnFilterError: TypeAlias = Literal["skip", "dead_letter"]
 Start: TypeAlias = str | datetime | date | Cut
-
-_SEMANTICS = {
-    "at_least_once": bus_pb2.SEMANTICS_AT_LEAST_ONCE,
-    "at_most_once": bus_pb2.SEMANTICS_AT_MOST_ONCE,
-    "exactly_once": bus_pb2.SEMANTICS_EXACTLY_ONCE,
-}
-_ORDERING = {
-    "partition": bus_pb2.ORDERING_PARTITION,
-    "key": bus_pb2.ORDERING_KEY,
-    "none": bus_pb2.ORDERING_NONE,
-}
-_ON_FILTER_ERROR = {"skip": False, "dead_letter": True}
-_U64 = (1 << 64) - 1
+#: ``10`` or ``"10/s"`` a second, ``"600/m"`` a minute, ``"5/h"`` an hour, ``"3/90s"`` in 90 seconds.
+TenantRate: TypeAlias = int | str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,21 +107,23 @@ class GroupDefinition:
     on_filter_error: OnFilterError | None = None
 
     def __post_init__(self) -> None:
-        for name in ("ack_timeout", "max_lease"):
-            object.__setattr__(self, name, seconds_of(getattr(self, name), name))
-        for name in ("topics", "patterns", "exclude"):
-            if isinstance(names := getattr(self, name), Iterator):
-                object.__setattr__(self, name, tuple(names))  # The check below would use it up.
+        for name, setting in GROUP_SETTINGS.items():
+            value = getattr(self, name, None)
+            if value is not None and isinstance(setting.unit, Seconds):
+                object.__setattr__(self, name, seconds_of(value, name))
+            elif isinstance(value, Iterator):
+                object.__setattr__(self, name, tuple(value))  # The check below would use it up.
+        GROUP_SETTINGS["tenant_concurrency"].check(self.tenant_concurrency)
         to_definition(self, now_us=0)
         if self.where:
             to_condition(self.where)  # This logs the warnings once, however often the definition is sent.
 
     def reads(self, topic: str) -> bool:
         """Tell whether a group with this definition reads a topic."""
-        if topic in _names(self.topics, "topics"):
+        if topic in _names(self.topics):
             return True
-        matches = any(fnmatchcase(topic, each) for each in _names(self.patterns, "patterns"))
-        left_out = any(fnmatchcase(topic, each) for each in _names(self.exclude or (), "exclude"))
+        matches = any(fnmatchcase(topic, each) for each in _names(self.patterns))
+        left_out = any(fnmatchcase(topic, each) for each in _names(self.exclude))
         return matches and not left_out and topic != self.dead_letter
 
 
@@ -353,96 +345,55 @@ def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus
     """
     if not isinstance(definition, GroupDefinition):
         raise _invalid("definition", f"must be a GroupDefinition, not {type(definition).__name__}")
-    found = bus_pb2.GroupDefinition(
-        topics=_names(definition.topics, "topics"), patterns=_names(definition.patterns, "patterns")
-    )
-    if definition.exclude is not None:
-        found.exclude.SetInParent()
-        found.exclude.patterns.extend(_names(definition.exclude, "exclude"))
-    if definition.semantics is not None:
-        found.semantics = _choice(_SEMANTICS, definition.semantics, "semantics")  # type: ignore[assignment]
-    if definition.ordering is not None:
-        found.ordering = _choice(_ORDERING, definition.ordering, "ordering")  # type: ignore[assignment]
     if not isinstance(definition.retry, Retry):
         raise _invalid("retry", f"must be a Retry, not {type(definition.retry).__name__}")
-    if definition.retry != Retry():
-        found.retry.CopyFrom(definition.retry.message())
-    if definition.ack_timeout is not None:
-        found.ack_timeout_ms = _scaled(definition.ack_timeout, 1_000, "ack_timeout", U32)
-    if definition.max_lease is not None:
-        found.max_lease_ms = _scaled(definition.max_lease, 1_000, "max_lease", _U64)
-    if definition.dead_letter is not None:
-        found.dead_letter_topic = _text(definition.dead_letter, "dead_letter")
-    if definition.start is not None:
-        if now_us is None and isinstance(definition.start, str) and is_relative(definition.start):
-            # Members pass no time, because their definition must equal the group's on every call.
-            raise _invalid(
-                "start", f"{definition.start!r} changes with every call; give it to create_group instead"
-            )
-        found.start.CopyFrom(to_start(definition.start, now_us))
-    if definition.max_unacked is not None:
-        found.max_unacked = to_whole(definition.max_unacked, "max_unacked")
-    if definition.max_retrying is not None:
-        found.max_retrying = to_whole(definition.max_retrying, "max_retrying")
-    add_tenants(found, definition.fair_by, definition.tenant_rate, definition.tenant_concurrency)
-    add_filter(found, definition.where, definition.on_filter_error)
-    return found
+    if now_us is None and isinstance(definition.start, str) and is_relative(definition.start):
+        # Members pass no time, because their definition must equal the group's on every call.
+        raise _invalid(
+            "start", f"{definition.start!r} changes with every call; give it to create_group instead"
+        )
+    return definition_message(settings_in(definition), now_us)
 
 
-def add_filter(
-    message: bus_pb2.GroupDefinition, where: str | Condition | None, on_error: OnFilterError | None
-) -> None:
-    """Put a filter and the choice for its errors into a definition, each unless it is None.
+def settings_in(holder: Any) -> dict[str, Any]:
+    """Return the group settings of a definition or of a handler's options. What it lacks is None."""
+    retry = {setting.name: getattr(holder.retry, name, None) for name, setting in RETRY_SETTINGS.items()}
+    return {name: getattr(holder, name, None) for name in GROUP_SETTINGS} | retry
 
-    Raises:
-        InvalidArgumentError: it is no condition; ``metadata["column"]`` says where the mistake is.
-    """
-    if on_error is not None:
-        message.dead_letter_filter_errors = bool(_choice(_ON_FILTER_ERROR, on_error, "on_filter_error"))
-    if where == "":
-        message.where = ""
-    elif where is not None:
-        condition = where if isinstance(where, Condition) else Condition(where)
-        # Brokers compare filters as text, and a line break at the end must not make a conflict.
-        message.where = condition.text.strip()
+
+def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2.GroupDefinition:
+    """Convert the settings that are not None to their wire form, or raise ``InvalidArgumentError``."""
+    message = bus_pb2.GroupDefinition()
+    for name, value in values.items():
+        if value is None:
+            continue
+        if name == "start":
+            message.start.CopyFrom(to_start(value, now_us))
+        elif name == "tenant_rate":
+            message.tenant_rate, message.tenant_rate_seconds = GROUP_SETTINGS[name].to_wire(value)
+        elif name == "where" and value != "":
+            # Brokers compare filters as text, and a line break at the end must not make a conflict.
+            message.where = (value if isinstance(value, Condition) else Condition(value)).text.strip()
+        else:
+            write_setting(message, GROUP_SETTINGS[name], value)
+    return message
 
 
 def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
-    """What the wire says; what is absent is None."""
-
-    def seconds(holder: Any, name: str, scale: int = 1_000) -> float | None:
-        return getattr(holder, name) / scale if holder.HasField(name) else None
-
-    def number(holder: Any, name: str) -> int | None:
-        return getattr(holder, name) if holder.HasField(name) else None
-
-    retry = message.retry
-    definition = GroupDefinition(
-        topics=tuple(message.topics),
-        patterns=tuple(message.patterns),
-        exclude=tuple(message.exclude.patterns) or None,
-        semantics=cast(Semantics | None, _named(_SEMANTICS, message.semantics)),
-        ordering=cast(Ordering | None, _named(_ORDERING, message.ordering)),
-        retry=Retry(
-            attempts=number(retry, "max_attempts"),
-            initial=seconds(retry, "initial_ms"),
-            maximum=seconds(retry, "max_ms"),
-            multiplier=seconds(retry, "multiplier_milli"),
-            jitter=seconds(retry, "jitter_permille"),
-        ),
-        ack_timeout=seconds(message, "ack_timeout_ms"),
-        max_lease=seconds(message, "max_lease_ms"),
-        dead_letter=message.dead_letter_topic if message.HasField("dead_letter_topic") else None,
-        start=_start(message.start),
-        max_unacked=number(message, "max_unacked"),
-        max_retrying=number(message, "max_retrying"),
-        fair_by=message.fair_by or None,
-        tenant_rate=tenant_rate_of(message),
-        tenant_concurrency=number(message, "tenant_concurrency"),
-        on_filter_error="dead_letter" if message.dead_letter_filter_errors else None,
-    )
+    """Convert a definition from its wire form. What is absent is None, as is a later feature that is off."""
+    values: dict[str, Any] = {}
+    for name, setting in GROUP_SETTINGS.items():
+        content = read_field(message, setting.field)
+        if content is None or (setting.feature and not content):
+            continue
+        if name == "tenant_rate":
+            content = (content, message.tenant_rate_seconds)
+        values[name] = _start(content) if name == "start" else setting.unit.from_wire(content)
+    retry = Retry(**{name: values.pop(setting.name, None) for name, setting in RETRY_SETTINGS.items()})
+    where = values.pop("where", None)
+    definition = GroupDefinition(retry=retry, **values)
     # The filter is set without a check, because a newer broker may know conditions that this client does not.
-    object.__setattr__(definition, "where", message.where or None)
+    object.__setattr__(definition, "where", where)
     return definition
 
 
@@ -590,39 +541,8 @@ def _start(message: bus_pb2.Position) -> Start | None:
     return cast(Start | None, kind)
 
 
-def _names(names: Sequence[str] | str, what: str) -> list[str]:
-    if isinstance(names, str):
-        return [names]
-    try:
-        return [_text(name, what) for name in names]
-    except TypeError:
-        raise _invalid(what, f"must be names, not {type(names).__name__}") from None
-
-
-def _text(value: object, what: str) -> str:
-    if not isinstance(value, str):
-        raise _invalid(what, f"must be text, not {type(value).__name__}")
-    return value
-
-
-def _choice(known: dict[str, Any], value: str, what: str) -> int:
-    found = known.get(value) if isinstance(value, str) else None
-    if found is None:
-        raise _invalid(what, f"must be one of {', '.join(known)}, not {value!r}")
-    return int(found)
-
-
-def _named(known: dict[str, Any], value: int) -> str | None:
-    return next((name for name, number in known.items() if number == value), None)
-
-
-def _scaled(value: object, scale: int, what: str, most: int) -> int:
-    if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
-        raise _invalid(what, f"must be a number, not {value!r}")
-    scaled = round(value * scale)
-    if not 0 <= scaled <= most:
-        raise _invalid(what, f"is {value!r}, which is out of range")
-    return scaled
+def _names(names: Sequence[str] | str | None) -> Sequence[str]:
+    return [names] if isinstance(names, str) else names or ()
 
 
 def _invalid(what: str, problem: str) -> InvalidArgumentError:

@@ -5,11 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from holdfast.client.model.times import Duration, seconds_of
-from holdfast.errors import InvalidArgumentError
+from holdfast.settings.groups import RETRY_SETTINGS
+from holdfast.settings.wire import write_setting
 from holdfast.v1 import bus_pb2
-
-_MAX_ATTEMPTS = 1_000
-_LONGEST = 7 * 86_400
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -49,44 +47,15 @@ class Retry:
         object.__setattr__(self, "maximum", seconds_of(maximum, "retry.maximum"))
         object.__setattr__(self, "multiplier", multiplier)
         object.__setattr__(self, "jitter", jitter)
-        self._check()
-
-    def _check(self) -> None:
-        attempts = self.attempts
-        whole = attempts is None or (isinstance(attempts, int) and not isinstance(attempts, bool))
-        if not whole or not _within(attempts, 0, _MAX_ATTEMPTS):
-            raise _invalid("attempts", f"must be 0 to {_MAX_ATTEMPTS}")
-        if not _within(self.maximum, 0, _LONGEST):
-            raise _invalid("maximum", "must be 0 seconds to seven days")
-        most = _LONGEST if self.maximum is None else self.maximum
-        if not _within(self.initial, 0, most):
-            raise _invalid("initial", "must be 0 seconds to retry.maximum")
-        if not _within(self.multiplier, 1, 10):
-            raise _invalid("multiplier", "must be 1 to 10")
-        if not _within(self.jitter, 0, 1):
-            raise _invalid("jitter", "must be 0 to 1")
+        for name, setting in RETRY_SETTINGS.items():
+            setting.check(getattr(self, name))
+        if self.initial is not None and self.maximum is not None and self.initial > self.maximum:
+            raise RETRY_SETTINGS["initial"].invalid("must be 0 seconds to retry.maximum")
 
     def message(self) -> bus_pb2.RetryPolicy:
         """Return the policy as a protobuf message, without the fields that are None."""
-        found = bus_pb2.RetryPolicy()
-        if self.attempts is not None:
-            found.max_attempts = self.attempts
-        if self.initial is not None:
-            found.initial_ms = round(self.initial * 1_000)
-        if self.maximum is not None:
-            found.max_ms = round(self.maximum * 1_000)
-        if self.multiplier is not None:
-            found.multiplier_milli = round(self.multiplier * 1_000)
-        if self.jitter is not None:
-            found.jitter_permille = round(self.jitter * 1_000)
-        return found
-
-
-def _within(value: float | None, low: float, high: float) -> bool:
-    if value is None:
-        return True
-    return isinstance(value, int | float) and not isinstance(value, bool) and low <= value <= high
-
-
-def _invalid(field: str, what: str) -> InvalidArgumentError:
-    return InvalidArgumentError(f"retry.{field} {what}", metadata={"field": f"retry.{field}"})
+        found = bus_pb2.GroupDefinition()
+        for name, setting in RETRY_SETTINGS.items():
+            if (value := getattr(self, name)) is not None:
+                write_setting(found, setting, value)
+        return found.retry

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_STATUS
-from holdfast.errors import FailedPreconditionError
+from holdfast.common.feature_levels import CUTS, FILTERS, ROUTE_EXCLUSIONS, Feature
+from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.setting import Setting
+from holdfast.settings.topics import TOPIC_LIMITS
+from holdfast.settings.wire import read_field
 from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
 
-#: The level of filters, exclusions, and members that are sent only their own topics.
-GROUPS_LEVEL = 4
-_ARCHIVE_LEVEL = 5
-_FILTER_LETTERS_LEVEL = 5
-_ROUTE_EXCLUSIONS_LEVEL = 5
 #: A new cluster reaches its level within moments: so many looks, so many seconds apart, wait for that.
 _LOOKS = 30
 _PAUSE_S = 0.1
@@ -23,75 +23,38 @@ _PAUSE_S = 0.1
 async def check_filter_level(
     connection: Connection, definition: bus_pb2.GroupDefinition, timeout: Duration | None
 ) -> None:
-    """Check that every broker knows filters, exclusions and cuts, if a definition has one.
-
-    Raises:
-        FailedPreconditionError: the cluster's feature level is too low.
-    """
-    level = GROUPS_LEVEL
-    if definition.dead_letter_filter_errors:
-        feature, field, level = "dead letters of filters", "on_filter_error", _FILTER_LETTERS_LEVEL
-    elif definition.where:
-        feature, field = "filters of groups", "where"
-    elif definition.exclude.patterns:
-        feature, field = "exclusions of groups", "exclude"
-    elif definition.start.HasField("cut"):
-        feature, field = "cuts", "start"
-    else:
-        return
-    await check_level(connection, feature, field, timeout, level)
+    """Check that every broker knows what a group's definition uses."""
+    cuts = [CUTS._replace(field="start")] if definition.start.HasField("cut") else []
+    await check_level(connection, [*_features(GROUP_SETTINGS.values(), definition), *cuts], timeout)
 
 
 async def check_topic_level(
     connection: Connection, limits: topics_pb2.TopicLimits, timeout: Duration | None
 ) -> None:
-    """Check that every broker knows compaction and the archive, if a topic's limits ask for them.
-
-    Raises:
-        FailedPreconditionError: the cluster's feature level is too low.
-    """
-    if limits.compact_after_ms or limits.tombstone_ttl_ms:
-        await check_level(connection, "compacted topics", "compact_after_ms", timeout)
-    if limits.archive_after_ms:
-        await check_level(connection, "archived topics", "archive_after_ms", timeout, _ARCHIVE_LEVEL)
+    """Check that every broker knows what a topic's limits use."""
+    await check_level(connection, _features(TOPIC_LIMITS, limits), timeout)
 
 
 async def check_route_level(
     connection: Connection, definition: routes_pb2.RouteDefinition, timeout: Duration | None
 ) -> None:
-    """Check that every broker knows the exclusions of routes, if a definition has any.
-
-    Raises:
-        FailedPreconditionError: the cluster's feature level is too low.
-    """
+    """Check that every broker knows the exclusions of routes, if a definition has any."""
     if definition.exclude:
-        await check_level(connection, "exclusions of routes", "exclude", timeout, _ROUTE_EXCLUSIONS_LEVEL)
+        await check_level(connection, [ROUTE_EXCLUSIONS], timeout)
 
 
-async def check_level(
-    connection: Connection,
-    feature: str,
-    field: str,
-    timeout: Duration | None,
-    needed: int = GROUPS_LEVEL,
-) -> None:
-    """Check that every broker knows a feature, which the error names in the plural.
+async def check_level(connection: Connection, features: Iterable[Feature], timeout: Duration | None) -> None:
+    """Check that every broker knows these features.
 
     Raises:
         FailedPreconditionError: the cluster's feature level is too low.
     """
-    level = await level_of(connection, timeout, needed)
-    if level < needed:
-        raise FailedPreconditionError(
-            f"{feature} need feature level {needed}, and the cluster is at level {level}; "
-            f"once every broker runs release 0.{needed} or later: holdfast cluster upgrade",
-            metadata={"field": field, "level": str(level), "needed": str(needed)},
-        )
+    newest = max(features, key=lambda feature: feature.level, default=None)
+    if newest is not None and (level := await level_of(connection, timeout, newest.level)) < newest.level:
+        raise newest.refusal(level)
 
 
-async def level_of(
-    connection: Connection, timeout: Duration | None = None, needed: int = GROUPS_LEVEL
-) -> int:
+async def level_of(connection: Connection, timeout: Duration | None, needed: int) -> int:
     """Return the cluster's feature level, after a short wait if it may be about to reach ``needed``."""
     for _ in range(_LOOKS):
         status = await connection.call(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
@@ -99,3 +62,12 @@ async def level_of(
             break
         await asyncio.sleep(_PAUSE_S)
     return max(status.level, 1)
+
+
+def _features(settings: Iterable[Setting], message: object) -> list[Feature]:
+    """Return the features that a message uses. Those that are older than filters are left to the brokers."""
+    return [
+        each.feature._replace(field=each.name)
+        for each in settings
+        if each.feature and each.feature.level >= FILTERS.level and read_field(message, each.field)
+    ]

@@ -21,6 +21,7 @@ from pydantic.functional_validators import ModelWrapValidatorHandler
 import holdfast
 from holdfast import GroupDefinition, Received
 from holdfast.errors import HoldfastError
+from holdfast.settings.groups import ACK_TIMEOUT_BOUNDS
 from holdfast.text.durations import parse_seconds
 from holdfast.web import errors
 from holdfast.web.api import cloud_events, counting
@@ -39,7 +40,7 @@ _MAX_TOKENS = 10_000
 _MAX_RECORDS = 1000
 _MAX_WAIT = 60
 _MAX_DELAY = 7 * 86_400
-_MIN_LEASE, _MAX_LEASE = 5, 86_400
+_MIN_LEASE, _MAX_LEASE = ACK_TIMEOUT_BOUNDS
 _MAX_REQUEST_ID = 64
 _ANY_VALUE = WithJsonSchema(
     {"description": "As in the body. A value that is not valid is named in `ignored`."}

@@ -1,0 +1,61 @@
+"""Gives a command one option for each declared setting, and parses their values."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping
+from typing import Annotated, Any
+
+import typer
+
+from holdfast.cli.framework.times import parsing
+from holdfast.cli.output.printing import note
+from holdfast.settings.setting import Setting
+from holdfast.settings.units import Choice
+
+
+def setting_options(settings: Mapping[str, Setting], *, creates: bool) -> Callable[[Any], Any]:
+    """Return a decorator that adds the options after a command's argument. Its ``**given`` receives them."""
+
+    def decorate(command: Any) -> Any:
+        argument, *own, _given = inspect.signature(command, eval_str=True).parameters.values()
+        added = [_parameter(each, creates) for each in settings.values() if creates or not each.fixed]
+        command.__signature__ = inspect.Signature([argument, *added, *own])
+        return command
+
+    return decorate
+
+
+def parse_options(settings: Iterable[Setting], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of the options that were given, by their names in Python, and warn of surprises."""
+    values = {}
+    for setting in settings:
+        text = given.get(setting.key)
+        if text is not None:
+            with parsing(setting.option):
+                values[setting.name] = setting.parse("none" if text == ["none"] else text)
+            if surprise := setting.surprise(text):
+                note(f"warning: {setting.option} {surprise}")
+    return values
+
+
+def _parameter(setting: Setting, creates: bool) -> inspect.Parameter:
+    unit = setting.unit
+    sentences = (
+        setting.help,
+        setting.bounds and f"From {setting.allowed}.",
+        unit.is_list and "May be repeated.",
+        setting.zero and f"With '{setting.zero_word}', {setting.zero}.",
+        setting.fixed and "It cannot be changed later.",
+        creates and setting.default and f"Default: {setting.format(setting.default)}.",
+    )
+    option = typer.Option(
+        *(setting.flags or [setting.option]),
+        metavar=unit.metavar,
+        help=" ".join(sentence for sentence in sentences if sentence),
+        autocompletion=(lambda: unit.metavar.split("|")) if isinstance(unit, Choice) else None,
+    )
+    kind = Annotated[list[str] | None, option] if unit.is_list else Annotated[str | None, option]
+    return inspect.Parameter(
+        setting.key, inspect.Parameter.POSITIONAL_OR_KEYWORD, default=None, annotation=kind
+    )

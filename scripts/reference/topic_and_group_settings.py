@@ -1,0 +1,59 @@
+"""Describes every setting of topics and groups, from the declarations in ``holdfast/settings``."""
+
+from __future__ import annotations
+
+from holdfast.common.feature_levels import FIRST
+from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.setting import Setting
+from holdfast.settings.topics import TOPIC_SETTINGS
+from scripts.reference import markdown
+
+_SECTION = """## Topics and groups
+
+Each setting has an option of the commands `create` and `update`, a key in a file for `holdfast apply`, and a
+name in Python. Options and files take [durations](times.md) such as `7d`, and sizes such as `10GiB`. The last
+column gives the [feature level](../operate/upgrading.md) that the cluster needs.
+
+### Topics
+
+`create_topic` and `change_topic` take these settings. In Python, 0 or an empty list stands for `none`.
+
+{topics}
+### Groups
+
+These settings are the fields of `GroupDefinition`, where a plain number for a duration counts seconds.
+`--backoff 1s..60s` is short for `--first-backoff 1s --max-backoff 60s`.
+
+{groups}
+When `holdfast group update` or a worker turns tenants or a filter on or off, a `max_unacked` at the old
+default moves to the new default. Any other limit stays, or is lowered to the new maximum if it exceeds that.
+The command or the worker's log reports the change.
+
+### Zero
+
+A duration or a size of zero means `none` for a setting that has `none`. So `--retention 0s` keeps records
+forever, and the command warns of that. There are three exceptions: for `--compact-after`, `--tombstone-ttl`
+and `--archive-after`, `0s` means at once, and is stored as 1 ms.
+
+In Python, zero gives a topic's setting its default, without exceptions. The client logs a warning if you
+write it as `"0s"` or as a `timedelta`.
+"""
+_COLUMNS = ("option, key and Python name", "meaning", "default", "values", "level")
+
+
+def section() -> str:
+    return _SECTION.format(
+        topics=markdown.table(_COLUMNS, map(_row, TOPIC_SETTINGS.values())),
+        groups=markdown.table(_COLUMNS, map(_row, GROUP_SETTINGS.values())),
+    )
+
+
+def _row(setting: Setting) -> tuple[str, ...]:
+    default = setting.format(setting.default)
+    return (
+        f"`{setting.option}`, `{setting.key}`, `{setting.name}`",
+        markdown.inline(setting.help) + (" It cannot be changed later." if setting.fixed else ""),
+        (f"`{default}`" if default else "") + (f": {setting.zero}" if setting.zero else ""),
+        setting.allowed or ("a list of " if setting.unit.is_list else "") + f"`{setting.unit.metavar}`",
+        str(setting.feature.level if setting.feature else FIRST),
+    )
