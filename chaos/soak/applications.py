@@ -25,7 +25,7 @@ class KeyedHandler(Activity):
     async def prepare(self) -> None:
         self._handled: list[bytes] = []
         await self.create("keyed", partitions=2)
-        await self.create("keyed.dead")
+        await self.bus.create_topic("keyed.dead", partitions=1, retention_bytes=4096, if_not_exists=True)
         self.bus.subscriber(
             "keyed", group="keyed", ordering="key", concurrency=8, retry=_RETRY, dead_letter="keyed.dead"
         )(self._handle)

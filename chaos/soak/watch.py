@@ -20,6 +20,8 @@ DISK_ALLOWANCE_MB = 32.0
 #: Rows that would pile up if something were never forgotten.
 _TABLES = tuple(table.value for table in Table if table is not Table.META)
 _OF_THE_LOG = ("journal", "index", "refs")
+#: These tables remember the latest 1,000 deleted topics and 1,024 moves of groups. Only further rows count.
+_REMEMBERED_ROWS = {"topics": 1000, "cursors": 1024}
 #: How far each count of a broker may rise. The series of deleted names stay for two minutes, so their number
 #: follows the speed of the machine.
 _COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
@@ -72,7 +74,8 @@ class Watch:
             found[f"{node} data"] = judge([(t, s.used / MB) for t, s in self.nodes[node]])
             found[f"{node} disk"] = judge(self.disk_mb(node), allowance=DISK_ALLOWANCE_MB)
             for table in _TABLES:
-                found[f"{node} rows of {table}"] = judge(self.rows(node, table), share=0.1, allowance=500)
+                rows = [(t, max(n, _REMEMBERED_ROWS.get(table, 0))) for t, n in self.rows(node, table)]
+                found[f"{node} rows of {table}"] = judge(rows, share=0.1, allowance=500)
         return found
 
     def save(self, path: Path) -> None:

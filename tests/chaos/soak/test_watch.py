@@ -54,6 +54,15 @@ def test_each_kind_of_growth_is_named() -> None:
         assert not_flat(watch(count)) == [f"n1 {count}", f"n2 {count}"]
 
 
+def test_the_names_of_deleted_topics_may_pile_up_only_to_their_limit() -> None:
+    seen = watch("topics")
+    assert not_flat(seen) == ["n1 rows of topics", "n2 rows of topics"]
+    for samples in seen.nodes.values():
+        for at, sample in samples:
+            sample.rows["topics"] = int(at / 2)
+    assert not_flat(seen) == []
+
+
 def test_every_table_of_the_state_is_watched() -> None:
     judged = " ".join(watch().trends())
     assert all(f"n1 rows of {table.value}" in judged for table in Table if table is not Table.META)
