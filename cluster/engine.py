@@ -106,6 +106,7 @@ class Engine:
         self._stopping = False
         self._started = False
         self._idle = False
+        self._gathering = False
         self._visible = self.core.applied_index
         self._next_usage = float("-inf")
         self._next_leave = float("-inf")
@@ -142,8 +143,18 @@ class Engine:
         if self._stopping or self.failed is not None:
             raise UnavailableError("the broker is stopping; use another one")
         self._requests.propose(op, token, deadline, term)
-        if self._idle:
+        if self._idle and not self._gathering:
             self._transport.wake()
+
+    def gather(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
+        """Let no proposal wake the engine until ``call_soon`` calls back, so that they share an entry."""
+
+        def wake() -> None:
+            self._gathering = False
+            self._transport.wake()
+
+        self._gathering = True
+        call_soon(wake)
 
     def read_barrier(self, token: object, deadline: float) -> None:
         """Find the log index a linearizable read must see; delivered once it is visible here.

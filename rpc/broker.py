@@ -330,6 +330,7 @@ class Broker:
         )
         self._engine = engine = await self._thread.start()
         bridge.attach(engine)
+        bridge.gather = lambda: engine.gather(bridge.loop.call_soon)
         self.topology.follow(engine.configuration)
         await self._serve(server, store, bridge, engine, events)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from holdfast.cluster.levels import Feature
 from holdfast.cluster.state import flow_rules
 from holdfast.cluster.state import marks as mark_rules
 from holdfast.cluster.state.append import Checked, check_append, store_append
@@ -38,6 +39,8 @@ from holdfast.v1 import log_pb2
 #: How long an answer may be kept, in milliseconds: a second to a day.
 _SHORTEST_KEEP_MS = 1_000
 LONGEST_KEEP_MS = 86_400_000
+#: From this level on, the result names the new floors, so the leader needs no second entry to learn them.
+FLOORS = Feature(6, "floors in the results of transactions need")
 
 _Append = tuple[log_pb2.AppendOp, Checked]
 
@@ -223,6 +226,10 @@ def _store(
             groups.write(w, edit.group, groups.GroupRow())
             context.emit(GroupCreated(edit.group))
         edit.write()
+        if context.level >= FLOORS.level and not op.unleased:
+            result.floors.add(
+                group=edit.group, topic_id=edit.topic.id, partition=edit.partition, floor=edit.floor
+            )
         if op.unleased and _is_defined(context, edit.group):
             # A group without a definition has no leases, so it needs no reload.
             context.groups_changed.add(edit.group)

@@ -881,6 +881,36 @@ class TransactRequest(_message.Message):
     refuse_partial_repeat: bool
     def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[TopicRecords, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[Consumed, _Mapping]]] = ..., delays: _Optional[_Iterable[_Union[DelayChange, _Mapping]]] = ..., refuse_partial_repeat: bool = ...) -> None: ...
 
+class TransactManyRequest(_message.Message):
+    __slots__ = ("transactions",)
+    TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    transactions: _containers.RepeatedCompositeFieldContainer[SharedTransaction]
+    def __init__(self, transactions: _Optional[_Iterable[_Union[SharedTransaction, _Mapping]]] = ...) -> None: ...
+
+class SharedTransaction(_message.Message):
+    __slots__ = ("request", "timeout_ms")
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    request: TransactRequest
+    timeout_ms: int
+    def __init__(self, request: _Optional[_Union[TransactRequest, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class TransactManyResponse(_message.Message):
+    __slots__ = ("results",)
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[TransactOutcome]
+    def __init__(self, results: _Optional[_Iterable[_Union[TransactOutcome, _Mapping]]] = ...) -> None: ...
+
+class TransactOutcome(_message.Message):
+    __slots__ = ("index", "response", "status")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    response: TransactResponse
+    status: bytes
+    def __init__(self, index: _Optional[int] = ..., response: _Optional[_Union[TransactResponse, _Mapping]] = ..., status: _Optional[bytes] = ...) -> None: ...
+
 class DelayChange(_message.Message):
     __slots__ = ("topic", "name", "record", "delay_us", "at_us", "cancel")
     TOPIC_FIELD_NUMBER: _ClassVar[int]

@@ -79,6 +79,11 @@ class EventBusStub(object):
                 request_serializer=holdfast_dot_v1_dot_bus__pb2.TransactRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_bus__pb2.TransactResponse.FromString,
                 _registered_method=True)
+        self.TransactMany = channel.unary_stream(
+                '/holdfast.v1.EventBus/TransactMany',
+                request_serializer=holdfast_dot_v1_dot_bus__pb2.TransactManyRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_bus__pb2.TransactManyResponse.FromString,
+                _registered_method=True)
 
 
 class EventBusServicer(object):
@@ -153,6 +158,15 @@ class EventBusServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TransactMany(self, request, context):
+        """Serves several independent transactions, in no particular order. Each commits or fails alone, and its result
+        is sent as soon as it is known. If the call fails, a transaction without a result may have committed.
+        Brokers before release 0.6 answer UNIMPLEMENTED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_EventBusServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -200,6 +214,11 @@ def add_EventBusServicer_to_server(servicer, server):
                     servicer.Transact,
                     request_deserializer=holdfast_dot_v1_dot_bus__pb2.TransactRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_bus__pb2.TransactResponse.SerializeToString,
+            ),
+            'TransactMany': grpc.unary_stream_rpc_method_handler(
+                    servicer.TransactMany,
+                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.TransactManyRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_bus__pb2.TransactManyResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -445,6 +464,33 @@ class EventBus(object):
             '/holdfast.v1.EventBus/Transact',
             holdfast_dot_v1_dot_bus__pb2.TransactRequest.SerializeToString,
             holdfast_dot_v1_dot_bus__pb2.TransactResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TransactMany(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/holdfast.v1.EventBus/TransactMany',
+            holdfast_dot_v1_dot_bus__pb2.TransactManyRequest.SerializeToString,
+            holdfast_dot_v1_dot_bus__pb2.TransactManyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -470,7 +470,7 @@ class ExpireProducersOp(_message.Message):
     def __init__(self, idle_since_us: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class OpResult(_message.Message):
-    __slots__ = ("error", "append", "topic", "group", "settle", "transact", "marked", "more", "next_rewind", "object_number")
+    __slots__ = ("error", "append", "topic", "group", "settle", "transact", "marked", "more", "next_rewind", "object_number", "floors")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -481,6 +481,7 @@ class OpResult(_message.Message):
     MORE_FIELD_NUMBER: _ClassVar[int]
     NEXT_REWIND_FIELD_NUMBER: _ClassVar[int]
     OBJECT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    FLOORS_FIELD_NUMBER: _ClassVar[int]
     error: _errors_pb2.Error
     append: _bus_pb2.PublishResponse
     topic: _topics_pb2.Topic
@@ -491,7 +492,20 @@ class OpResult(_message.Message):
     more: bool
     next_rewind: RewindClockOp
     object_number: int
-    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ..., object_number: _Optional[int] = ...) -> None: ...
+    floors: _containers.RepeatedCompositeFieldContainer[GroupFloor]
+    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ..., object_number: _Optional[int] = ..., floors: _Optional[_Iterable[_Union[GroupFloor, _Mapping]]] = ...) -> None: ...
+
+class GroupFloor(_message.Message):
+    __slots__ = ("group", "topic_id", "partition", "floor")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FLOOR_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    topic_id: int
+    partition: int
+    floor: int
+    def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records")

@@ -119,6 +119,8 @@ class EngineBridge:
         self.on_propose: Callable[[asyncio.Future[Completed]], None] | None = None
         #: Runs the reads of ``read_repaired``. A node sets this to its cache of the archive.
         self.fetching: Fetching = _read_once
+        #: Has the tasks that are ready to run share a log entry. Only an engine with a thread needs this.
+        self.gather: Callable[[], None] = lambda: None
         self._ticket = itertools.count()
         self._watches = Watches()
         self._listeners: list[Callable[[Progress], None]] = []

@@ -73,14 +73,20 @@ async def abort(context: grpc.aio.ServicerContext[Any, Any], error: Exception) -
     error went through let go of what they hold; the caller's own frame must
     have done so before.
     """
+    error = for_caller(error)
+    status = to_status(error)
+    await context.abort(status_code(error), status.message, ((_DETAILS_KEY, status.SerializeToString()),))
+    raise AssertionError("abort returned")  # it always raises
+
+
+def for_caller(error: Exception) -> HoldfastError:
+    """Return the error to report, without its traceback. An unexpected error is logged and hidden."""
     if not isinstance(error, HoldfastError):
         logger.error("a call failed unexpectedly; please report this traceback", exc_info=error)
         let_go(error)
         error = InternalError("internal error; see the broker's log")
     let_go(error)
-    status = to_status(error)
-    await context.abort(status_code(error), status.message, ((_DETAILS_KEY, status.SerializeToString()),))
-    raise AssertionError("abort returned")  # it always raises
+    return error
 
 
 def let_go(error: BaseException) -> None:

@@ -55,6 +55,7 @@ URGENT = (
     "/holdfast.v1.Cluster/GetStatus",
     "/holdfast.v1.EventBus/Settle",
     "/holdfast.v1.EventBus/Transact",
+    "/holdfast.v1.EventBus/TransactMany",
     "/grpc.health.v1.Health/Check",
     # What clients need to go on at a new leader.
     "/holdfast.v1.Topics/GetTopic",

@@ -69,6 +69,9 @@ class Claim:
 
     renounced: bool = False
 
+    def stored(self, floors: object) -> None:
+        """Ignore the floors, which only a live group needs."""
+
     def renounce(self) -> None:
         self.renounced = True
 

@@ -26,6 +26,7 @@ class Claim:
     Attributes:
         settle: the records, with the fences of their partitions.
         partitions: where the records are, and the slot by which the member knows each.
+        floors: the floors that the log has stored with the transaction, if its result names them.
         renounced: the member does not want the records back, whatever the outcome.
     """
 
@@ -34,6 +35,7 @@ class Claim:
         self.group = group
         self.holder = Holder(session.id, lender=session.holder)
         self.partitions: dict[GroupPartition, int] = {}
+        self.floors: dict[PartitionKey, int] = {}
         self.renounced = False
         self.settle = log_pb2.SettleOp(group=group)
 

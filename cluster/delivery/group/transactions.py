@@ -106,10 +106,16 @@ class Transactions:
         claim.session.notify()
         for partition in claim.partitions:
             flow = partition.flow
-            if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # The records are stored as settled already; the answer to this reports the new floor.
-                self._settling.floor(flow.key, flow.window.floor, now)
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)
+            if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
+                # After a seek the partition has a new slot, and the transaction's floor is outdated.
+                same_slot = partition.slot == claim.partitions[partition]
+                if same_slot and claim.floors.get(flow.key) == flow.window.floor:
+                    flow.durable = flow.window.floor
+                    self._notifications.tell_committed(partition)
+                else:
+                    # The records are stored as settled already; the answer to this reports the new floor.
+                    self._settling.floor(flow.key, flow.window.floor, now)
             self._progress.lease_ended(partition)
             self._notifications.wake(partition)

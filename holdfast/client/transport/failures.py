@@ -103,6 +103,20 @@ def from_result(error: errors_pb2.Error) -> HoldfastError:
     )
 
 
+def rpc_failure(
+    text: str, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE, *trailers: tuple[str, bytes]
+) -> grpc.aio.AioRpcError:
+    """Make the error that gRPC raises for a failed call."""
+    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(*trailers), text, None)
+
+
+def failure_of(raw: bytes) -> grpc.aio.AioRpcError:
+    """Make the error of a call that ends with this serialised ``google.rpc.Status``."""
+    status = status_pb2.Status.FromString(raw)
+    code = next(code for code in grpc.StatusCode if code.value[0] == status.code)
+    return rpc_failure(status.message, code, (_DETAILS_KEY, raw))
+
+
 def said_by_broker(error: grpc.aio.AioRpcError) -> bool:
     """Whether a broker answered, so that a failure is not one of the connection."""
     return _from_details(error.trailing_metadata()) is not None

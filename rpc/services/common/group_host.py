@@ -244,6 +244,11 @@ class SessionClaim:
         """Return the operation that settles the records, with the fences of their deliveries."""
         return self._claim.settle
 
+    def stored(self, floors: Iterable[log_pb2.GroupFloor]) -> None:
+        """Note the floors that the transaction has left in the log."""
+        own = [each for each in floors if each.group == self._claim.group]
+        self._claim.floors = {(each.topic_id, each.partition): each.floor for each in own}
+
     def renounce(self) -> None:
         """Mark the records as given up by the member: any member may get them unless they are settled."""
         self._claim.renounced = True

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from holdfast.cluster.commands import encode_op
@@ -27,13 +27,13 @@ from holdfast.errors import (
     OutcomeUnknownError,
     SchemaError,
 )
-from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.policy import HELD, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.events import TransactHandled
 from holdfast.rpc.node.handlers import Context, parse
-from holdfast.rpc.node.status import abort, invalid
+from holdfast.rpc.node.status import abort, for_caller, invalid, to_status
 from holdfast.rpc.services.common.group_host import SessionClaim
 from holdfast.rpc.services.common.intake import Ticket
 from holdfast.rpc.services.common.node import Node
@@ -49,13 +49,15 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
 
 PATH = f"/{bus_pb2.DESCRIPTOR.services_by_name['EventBus'].full_name}/Transact"
+#: The most transactions in one request of ``TransactMany``.
+MAX_SHARED = 256
 
 #: Records are not the caller's to consume: not any more, it may be, for an earlier call has done it.
 _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError)
 
 
 class TransactService(Service):
-    """Serves ``EventBus.Transact`` on any node."""
+    """Serves ``Transact`` and ``TransactMany`` on any node."""
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -91,6 +93,42 @@ class TransactService(Service):
         answer = self.transact(raw, context)
         del raw  # see abort
         return await answer
+
+    @call("EventBus/TransactMany", Free.SERVICE)
+    async def transact_many(
+        self, request: bus_pb2.TransactManyRequest, context: Context
+    ) -> AsyncIterator[bus_pb2.TransactManyResponse]:
+        """Serve each transaction as ``transact`` does, and send the results as soon as they are known."""
+        left = len(request.transactions)
+        if left > MAX_SHARED:
+            raise invalid("transactions", f"{left} transactions in one request; send at most {MAX_SHARED}")
+        results = asyncio.Queue[bus_pb2.TransactOutcome](left)
+
+        async def serve(index: int, shared: bus_pb2.SharedTransaction) -> None:
+            # Otherwise a grant that one transaction loses would end the call for all of them.
+            HELD.set(None)
+            result = bus_pb2.TransactOutcome(index=index)
+            timeout = shared.timeout_ms / 1000 or self._default_timeout
+            try:
+                answer = await self._transact(shared.request.SerializeToString(), context, timeout)
+                result.response.CopyFrom(bus_pb2.TransactResponse.FromString(answer))
+            except RemoteStatusError as error:
+                result.status = error.details
+            except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
+                result.status = to_status(for_caller(error)).SerializeToString()
+            results.put_nowait(result)
+
+        tasks = [asyncio.create_task(serve(*each)) for each in enumerate(request.transactions)]
+        self._bridge.gather()
+        try:
+            while left:
+                ready = [await results.get()]
+                ready += [results.get_nowait() for _ in range(results.qsize())]
+                left -= len(ready)
+                yield bus_pb2.TransactManyResponse(results=ready)
+        finally:
+            for task in tasks:
+                task.cancel()
 
     async def _transact(self, raw: bytes, context: Context, timeout: float) -> bytes:
         size = len(raw)
@@ -247,6 +285,8 @@ class TransactService(Service):
                 with self._store.read() as reader:
                     return _recall(reader, transaction, result.transact)
             transaction.stored(result.transact)
+            for claim in claims:
+                claim.stored(result.floors)
         return transaction.answer()
 
     async def _decide(self, request: bus_pb2.TransactRequest, deadline: float) -> None:

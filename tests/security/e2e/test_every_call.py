@@ -17,6 +17,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 import holdfast.v1
 from holdfast.certificates import Issued
+from holdfast.client.transport.failures import failure_of, from_rpc
 from holdfast.common import tokens
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
@@ -108,6 +109,10 @@ CALLS: dict[str, Call] = {
         bus_pb2.ReceiveRequest(group="g"), ("consume group:g", "consume topic:in", "consume orders.*")
     ),
     "EventBus/Settle": Call(bus_pb2.SettleRequest(acks=[SETTLED]), ("consume g",)),
+    "EventBus/TransactMany": Call(
+        bus_pb2.TransactManyRequest(transactions=[{"request": transaction()}]),
+        ("publish out", "consume h", "consume in"),
+    ),
     "EventBus/Transact": Call(transaction(), ("publish out", "consume h", "consume in")),
     "Topics/CreateTopic": Call(topics_pb2.CreateTopicRequest(name="new"), ("manage new",)),
     "Topics/GetTopic": Call(topics_pb2.GetTopicRequest(name="in"), ("publish in",)),
@@ -274,6 +279,10 @@ class Caller:
             return (error.code().name, error_of(error)[2]) if error.code().name in REFUSED else None
         finally:
             call.cancel()
+        if name == "EventBus/TransactMany":
+            status = bus_pb2.TransactManyResponse.FromString(raw).results[0].status
+            if status and (failure := failure_of(status)).code().name in REFUSED:
+                return failure.code().name, from_rpc(failure, "").metadata
         if name == "EventBus/PublishStream":
             error = bus_pb2.PublishStreamResponse.FromString(raw).results[0].error
             return (error.reason, dict(error.metadata)) if error.reason in REFUSED else None
