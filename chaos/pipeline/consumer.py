@@ -15,6 +15,8 @@ from holdfast.chaos.pipeline.accounts import keep_accounts
 
 _BATCH = 50
 _IN_FLIGHT = 400
+#: Concurrent calls make the transactions share requests.
+_CONCURRENCY = 4
 
 
 async def consume(endpoints: Sequence[str], database: str = "") -> None:
@@ -42,6 +44,7 @@ async def consume(endpoints: Sequence[str], database: str = "") -> None:
     group=rows.ENRICHERS,
     semantics="exactly_once",
     ordering="key",
+    concurrency=_CONCURRENCY,
     batch=_BATCH,
     prefetch=_IN_FLIGHT,
     decode=rows.payment_of,
@@ -73,6 +76,7 @@ class _Books:
             rows.PAYMENTS,
             group=rows.BOOKKEEPERS,
             semantics="exactly_once",
+            concurrency=_CONCURRENCY,
             batch=_BATCH,
             prefetch=_IN_FLIGHT,
             decode=rows.payment,

@@ -627,6 +627,8 @@ def _used_topics(request: object) -> list[str]:
             return [request.name]
         case bus_pb2.TransactRequest():
             return list(written_topics(request))
+        case bus_pb2.TransactManyRequest():
+            return [topic for each in request.transactions for topic in written_topics(each.request)]
         case timers_pb2.SetScheduleRequest():
             return [request.schedule.topic]
         case timers_pb2.ListDelayedRequest() | schemas_pb2.GetSchemaRequest():

@@ -95,6 +95,7 @@ class LocalChannel:
 
         def call(request: Any, *, metadata: object = ()) -> LocalStream:
             behaviour = self._method(path).unary_stream
+            self._on_request(request)
             raw = request_serializer(request)
             return self._begin(LocalStream(lambda _, context: behaviour(raw, context), response_deserializer))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -11,8 +12,10 @@ from holdfast.chaos.checker.delivery_events import Transacted
 from holdfast.chaos.sim.plan import Plan, make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
+from holdfast.v1 import bus_pb2
 
 #: By key, in order and in no order; one record in a transaction and several.
 SEEDS = (0, 3, 7, 11, 12, 14, 21, 61)
@@ -33,11 +36,20 @@ def test_what_transactions_promise_holds(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_transactions_are_made_refused_and_asked_for_again() -> None:
+def test_transactions_are_made_refused_and_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """A run that asks nothing of them would pass as well."""
     outcomes: Counter[str] = Counter()
     calls: Counter[str] = Counter()
     together = 0
+    shared: list[int] = []
+    stream = Endpoint.stream
+
+    def watch(endpoint: Endpoint, method: Any, request: Any) -> Any:
+        if isinstance(request, bus_pb2.TransactManyRequest):
+            shared.append(len(request.transactions))
+        return stream(endpoint, method, request)
+
+    monkeypatch.setattr(Endpoint, "stream", watch)
     for seed in SEEDS:
         began = Run(_plan(seed), NONE)
         began.execute()
@@ -52,6 +64,7 @@ def test_transactions_are_made_refused_and_asked_for_again() -> None:
     assert outcomes["fail"] > 5
     assert sum(times > 1 for times in calls.values()) > 10
     assert together > 2
+    assert sum(shared) > 50, "transactions share requests"
 
 
 @pytest.mark.slow

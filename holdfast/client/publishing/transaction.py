@@ -23,7 +23,7 @@ from holdfast.client.model.times import Duration, Time, duration_us, to_us
 from holdfast.client.model.types import Ack, Record
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.endpoint import TRANSACT, Method
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -43,10 +43,7 @@ from holdfast.text.arguments import parsing
 from holdfast.text.positions import parse_due
 from holdfast.v1 import bus_pb2
 
-TRANSACT: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
-    "EventBus", "Transact", bus_pb2.TransactResponse
-)
-#: The same call under a name that older brokers do not know: they would ignore the delays in silence.
+#: ``TRANSACT`` under a name that older brokers do not know: they would ignore the delays in silence.
 TRANSACT_DELAYS: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
     "Delays", "Transact", bus_pb2.TransactResponse
 )

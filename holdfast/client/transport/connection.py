@@ -7,7 +7,7 @@ import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import grpc
 from google.protobuf.message import Message
@@ -21,13 +21,14 @@ from holdfast.client.transport.broker_search import BrokerSearch, Condition
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.effects import REAL, Effects
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.client.transport.endpoint import GET_STATUS, TRANSACT, Endpoint, Method
 from holdfast.client.transport.failures import is_uncertain, said_by_broker
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
 from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
+from holdfast.client.transport.shared_requests import SharedRequests
 from holdfast.client.transport.tasks import cancel
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.wake_check import check_after_sleep
@@ -46,7 +47,7 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from holdfast.v1 import cluster_pb2
+from holdfast.v1 import bus_pb2, cluster_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -56,6 +57,8 @@ _TRY_SECONDS = 4.0
 _LEAST_TRY_SECONDS = 0.1
 #: How long a follower is looked for, to take the place of a leader whose calls fail.
 _FOLLOWER_SECONDS = 1.0
+#: While writes go through a follower, the client looks for the leader at most once in this time.
+_LEADER_SEARCH_SECONDS = 5.0
 #: Between two looks at the files of certificates and tokens.
 _FILES_SECONDS = 5.0
 #: What still runs on the connection to a broker that has left the cluster may end for so long.
@@ -126,9 +129,13 @@ class Connection:
         self.subscribed_at: Endpoint | None = None
         self.leaving = Throttle(_LEAVING_AT_ONCE)
         self._preferred: Endpoint | None = None
+        #: The result of the last search for the leader, until a call to it fails.
+        self._leader: Endpoint | None = None
+        self._finding_leader: asyncio.Task[None] | None = None
         self._following: list[asyncio.Task[None]] = []
         self._term = 0
         self.history = KnownHistory()
+        self._shared = SharedRequests(self.history)
         self._history_watch = HistoryWatch(self.history, self._move_to)
         #: Discovered addresses that lead to another cluster, and until when they are not used.
         self._foreign: dict[str, float] = {}
@@ -150,8 +157,9 @@ class Connection:
 
     @property
     def address(self) -> str:
-        """Of the broker that was asked last; empty: none was. Asking for it is no try, as ``any`` is."""
-        return "" if self._preferred is None else self._preferred.address
+        """Return the address of the broker that takes writes, or an empty text before the first call."""
+        endpoint = self._known_leader() or self._preferred
+        return "" if endpoint is None else endpoint.address
 
     @property
     def credentials(self) -> Credentials:
@@ -228,7 +236,8 @@ class Connection:
     async def close(self) -> None:
         self._closed = True
         FORKS.discard(self)
-        await cancel([*self._following, *self._newer.elections.calls])
+        finding = [] if self._finding_leader is None else [self._finding_leader]
+        await cancel([*self._following, *finding, *self._shared.tasks, *self._newer.elections.calls])
         for search in list(self._searches.values()):
             await search.close()
         await self._newer.close()
@@ -295,12 +304,16 @@ class Connection:
         Raises:
             HoldfastError: the broker's answer, or what became of the connection.
         """
-        endpoint = self.any()
+        writes = isinstance(request, bus_pb2.TransactRequest | bus_pb2.PublishRequest)
+        endpoint = self._for_writes() if writes else self.any()
         timeout = max(min(timeout, try_seconds), 0.001)
         try:
             if not endpoint.verified:
                 timeout = await self.verify(endpoint, timeout)
-            response = await endpoint.unary(method, request, timeout)
+            if isinstance(request, bus_pb2.TransactRequest) and method.path == TRANSACT.path:
+                response = cast(_Response, await self._shared.send(endpoint, request, timeout))
+            else:
+                response = await endpoint.unary(method, request, timeout)
             self.budget.answered()
             self.answered(endpoint)
             return response
@@ -366,6 +379,8 @@ class Connection:
                 breaker.failed()
             else:
                 breaker.answered()
+        if self._leader is endpoint and _blames_broker(error):
+            self._leader = None
         hint = error.metadata.get("leader_address") or error.metadata.get("leader", "")
         if isinstance(error, NoLeaderError) and hint in self._endpoints:
             self._preferred = self._endpoints[hint]
@@ -398,7 +413,28 @@ class Connection:
         found = await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
         if not found.verified:  # It was dropped while the search ended.
             raise NoLeaderError(found.foreign().message)
+        self._leader = found
         return found
+
+    def _known_leader(self) -> Endpoint | None:
+        leader = self._leader
+        return leader if leader and leader.leads and leader.verified and not leader.closed else None
+
+    def _for_writes(self) -> Endpoint:
+        """Return the leader. Until a search in the background has reached it, return any broker."""
+        if (leader := self._known_leader()) is not None:
+            return leader
+        endpoint = self.any()
+        if not endpoint.leads and (self._finding_leader is None or self._finding_leader.done()):
+            self._finding_leader = asyncio.create_task(self._find_leader())
+        return endpoint
+
+    async def _find_leader(self) -> None:
+        try:
+            await self.leader(_FOLLOWER_SECONDS)
+        except HoldfastError as error:
+            logger.debug("writes go through a follower, because the leader was not found: %s", error)
+        await asyncio.sleep(_LEADER_SEARCH_SECONDS)
 
     async def leader_to_subscribe(self, timeout: float) -> Endpoint:
         """Return the leader that serves other subscriptions, or else find it as ``leader`` does."""

@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from holdfast.client.process.forking import FORKS
 from holdfast.client.transport.credentials import Credentials
-from holdfast.client.transport.failures import from_rpc
+from holdfast.client.transport.failures import from_rpc, rpc_failure
 from holdfast.client.transport.history import KnownHistory
 from holdfast.client.transport.link import Channel, Link
 from holdfast.client.transport.stored import ReplayMessage, parse_replay
@@ -68,6 +68,9 @@ GET_GROUP: Method[groups_pb2.GetGroupRequest, groups_pb2.Group] = Method(
 PUBLISH: Method[bus_pb2.PublishRequest, bus_pb2.PublishResponse] = Method(
     "EventBus", "Publish", bus_pb2.PublishResponse
 )
+TRANSACT: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
+    "EventBus", "Transact", bus_pb2.TransactResponse
+)
 COMPACT_TOPIC: Method[topics_pb2.CompactTopicRequest, topics_pb2.CompactTopicResponse] = Method(
     "Topics", "CompactTopic", topics_pb2.CompactTopicResponse
 )
@@ -108,7 +111,7 @@ class Endpoint:
         self._link = Link(partial(connect, address), credentials)
         #: Which version of the credentials streams were begun with.
         self._streams: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
-        self._closed = False
+        self.closed = False
 
     @property
     def connected(self) -> bool:
@@ -121,7 +124,7 @@ class Endpoint:
 
     async def close(self, grace: float | None = None) -> None:
         """End it. It may be remembered for long, by an error for instance, but keeps nothing of gRPC's."""
-        self._closed = True
+        self.closed = True
         await self.disconnect(grace)
 
     async def unary(
@@ -133,7 +136,7 @@ class Endpoint:
             grpc.aio.AioRpcError: it failed.
         """
         if FORKS.under_way:
-            raise _unavailable(_RECONNECTS)
+            raise rpc_failure(_RECONNECTS)
         channel = self._channel()
         call = channel.unary.get(method.path)
         if call is None:
@@ -148,12 +151,12 @@ class Endpoint:
             response: _Response = await call(request, timeout=timeout, **self._call_options())
         except asyncio.CancelledError:
             task = asyncio.current_task()
-            if (self._closed and not self.dropped) or task is None or task.cancelling():
+            if (self.closed and not self.dropped) or task is None or task.cancelling():
                 raise
-            raise _unavailable(_DROPPED if self.dropped else _RECONNECTS) from None
+            raise rpc_failure(_DROPPED if self.dropped else _RECONNECTS) from None
         except grpc.aio.AioRpcError as failure:
             if failure.code() is grpc.StatusCode.UNAUTHENTICATED and self._renewed_since(version):
-                raise _unavailable(_RENEWED) from None
+                raise rpc_failure(_RENEWED) from None
             raise
         finally:
             self._link.ended(channel)
@@ -245,7 +248,7 @@ class Endpoint:
         Raises:
             grpc.aio.UsageError: it has been closed.
         """
-        if self._closed:
+        if self.closed:
             raise grpc.aio.UsageError("Channel is closed.")
         return self._link.channel()
 
@@ -266,8 +269,3 @@ class Endpoint:
 
     def __repr__(self) -> str:
         return f"Endpoint({self.address})"
-
-
-def _unavailable(text: str) -> grpc.aio.AioRpcError:
-    nothing = grpc.aio.Metadata()
-    return grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, text, None)
