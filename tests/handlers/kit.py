@@ -140,6 +140,9 @@ class FakeConnection:
     def resume(self, limit: int | None = None) -> None:
         self.flow.append("resume" if limit is None else f"resume {limit}")
 
+    def set_max_in_flight(self, count: int) -> None:
+        self.max_in_flight = count
+
     def let_go(self, topic: str, partition: int) -> None:
         self.gone.append((topic, partition))
 

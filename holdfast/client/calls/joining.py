@@ -130,6 +130,7 @@ class MemberCalls(Calls):
         replay: bus_pb2.ReplayOffer | None = None,
         own_topics: bool = False,
         calls: int = 0,
+        key_runs: bool = False,
     ) -> bus_pb2.SubscribeStart:
         """Build the first message of a member."""
         return bus_pb2.SubscribeStart(
@@ -147,6 +148,7 @@ class MemberCalls(Calls):
             replay=replay,
             own_topics=own_topics,
             calls=calls,
+            key_runs=key_runs,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )
 

@@ -20,9 +20,24 @@ _SLACK = 64
 def settled_through(record: Record, wrapper: Acknowledger) -> Record:
     """Return a copy of the same delivery whose outcomes go through a wrapper of its member."""
     source = record[SUBSCRIPTION_FIELD]
-    return record._replace(
-        subscription=Delivery(wrapper, source.number, source.sent_us) if type(source) is Delivery else wrapper
-    )
+    if type(source) is not Delivery:
+        return record._replace(subscription=wrapper)
+    copy = Delivery(wrapper, source.number, source.sent_us)
+    copy.broken_at = source.broken_at
+    return record._replace(subscription=copy)
+
+
+def break_run(record: Record) -> None:
+    """Note that a record will be delivered again, so the later ones of its key and delivery must wait."""
+    if record.key and type(source := record[SUBSCRIPTION_FIELD]) is Delivery and not is_behind_break(record):
+        source.broken_at[record.topic, record.partition, record.key] = record.offset
+
+
+def is_behind_break(record: Record) -> bool:
+    """Tell whether an earlier record of the same key and delivery was nacked or lost."""
+    if type(source := record[SUBSCRIPTION_FIELD]) is not Delivery or not source.broken_at:
+        return False
+    return source.broken_at.get((record.topic, record.partition, record.key), record.offset) < record.offset
 
 
 class Deliveries:

@@ -134,6 +134,8 @@ class MemberStream(GroupStream):
         self._heartbeat_s = 1.0
         self._said = self._last_heartbeat = 0.0
         self._is_joining = True
+        #: The newest lease, and the newest before the last assignment, which may have come from a seek.
+        self._last_lease = self._lease_before_seek = 0
         #: The group's longest lease. With 0, no record is ever overdue.
         self.max_lease_ms = 0
         self.may_begin = self._lease_clock.is_valid
@@ -283,6 +285,11 @@ class MemberStream(GroupStream):
             pause = bus_pb2.PauseRequest(paused=self._paused, breaker=self._paused and self._breaker_is_open)
             yield bus_pb2.SubscribeRequest(pause=pause)
             self._granted = 0  # a pause takes them back
+        if self._granted > self._max_in_flight and self._hello.key_runs:
+            # A handler's prefetch has shrunk, and only a pause takes credits back.
+            yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=True))
+            yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=False))
+            self._granted = 0
         granted, taken = self._grant(), self._ahead.told()
         if granted or taken:
             yield bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=granted, taken=taken))
@@ -422,7 +429,9 @@ class MemberStream(GroupStream):
         if self.definition is not None and 0 < self._lease_clock.timeout < math.inf:
             told = assignment if assignment.HasField("max_lease_ms") else self.definition
             self.max_lease_ms = told.max_lease_ms
+        self._lease_before_seek = self._last_lease
         if self._is_joining:
+            self._last_lease, self._lease_before_seek = 0, -1
             self._is_joining = False
             self._renew_leases()
         missing = frozenset(assignment.missing_topics)
@@ -469,17 +478,23 @@ class MemberStream(GroupStream):
         if delivery.HasField("settled"):
             self._confirmed(delivery.settled)
         source = self._deliveries.begin(self._owner())
-        source.sent_us = self._lease_clock.sent_us()
+        source.sent_us, source.has_backlog = self._lease_clock.sent_us(), delivery.has_backlog
+        self._last_lease = delivery.lease
+        parts = []
         for stored in delivery.batches[:]:
             self._ahead.came(len(data := stored.batch))
             slot = self._handed.by_place.get((stored.topic, stored.partition))
             number = 0 if slot is None else slot.number
-            self._enqueue(number, delivery.lease, from_stored(stored, data, source))
+            parts.append(((stored.topic, stored.partition), number, from_stored(stored, data, source)))
         for sparse in delivery.sparse[:]:
             self._ahead.came(len(data := sparse.batch))
             slot = self._handed.slots.get(sparse.slot)
             place = ("", 0) if slot is None else slot.place
-            self._enqueue(sparse.slot, delivery.lease, from_sparse(place, sparse, data, source))
+            parts.append((place, sparse.slot, from_sparse(place, sparse, data, source)))
+        if self._hello.key_runs and not self._all_handed.in_order:
+            parts.sort(key=lambda part: part[0])  # Brokers assume this order when they blame a crash.
+        for _, number, delivered in parts:
+            self._enqueue(number, delivery.lease, delivered)
 
     def _enqueue(self, slot_number: int, lease: int, delivered: Delivered) -> None:
         count = len(delivered.offsets)
@@ -509,7 +524,7 @@ class MemberStream(GroupStream):
         numbers = settled.number, *settled.also
         places = self._handed.places_of(numbers) if settled.refusals else {}
         for refusal in settled.refusals:
-            if refusal.error.reason == LeaseExpiredError.reason:
+            if refusal.error.reason == LeaseExpiredError.reason and refusal.lease > self._lease_before_seek:
                 self._handed.came_late(numbers, refusal.slot, refusal.first_offset, refusal.last_offset)
         for number in numbers:
             self._handed.settled(number)

@@ -10,6 +10,7 @@ from itertools import islice
 from types import TracebackType
 from typing import Self
 
+from holdfast.client.consuming.deliveries import break_run
 from holdfast.client.consuming.in_flight import Nack
 from holdfast.client.consuming.iterators import Chained
 from holdfast.client.consuming.member_stream import MemberStream
@@ -258,6 +259,7 @@ class Membership(MemberStream):
                 if self._handed.settled_before:
                     self._soon()  # nothing will be said of it: there is room for another
                 return record
+            break_run(record)
         return None
 
     def is_overdue(self, record: Record) -> bool:
@@ -362,6 +364,7 @@ class Membership(MemberStream):
         return NOTHING
 
     def _nack(self, record: Record, nack: Nack) -> Awaitable[None]:
+        break_run(record)
         if self._handed.settled_before:
             error = FailedPreconditionError("records of an at-most-once group are settled before they come")
             self._tell(AckRefused(record.topic, record.partition, record.offset, record.offset, error))

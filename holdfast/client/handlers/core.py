@@ -18,14 +18,28 @@ from enum import Enum
 from functools import partial
 from types import MappingProxyType
 
+from holdfast.client.consuming.deliveries import break_run
 from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify
 from holdfast.client.handlers.flow_control import FlowControl
 from holdfast.client.handlers.hooks import Partition
-from holdfast.client.handlers.job import Begin, Cancel, Decision, Job, Leave, QueueId, Settle, Warn, Why
+from holdfast.client.handlers.job import (
+    Begin,
+    Cancel,
+    Decision,
+    Job,
+    Leave,
+    QueueId,
+    Resize,
+    Settle,
+    Warn,
+    Why,
+)
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
+from holdfast.client.handlers.prefetch import Prefetch
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
 from holdfast.client.model.handler_errors import LeaseUnconfirmed, RetryLater
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
@@ -79,7 +93,12 @@ class RunnerCore:
         #: No call begins until the runner clears this.
         self.awaits_leases = False
         self._threaded = threaded
+        #: It never shrinks, so that records which were requested earlier are taken and can be given back.
         self._capacity = options.capacity
+        adapts = options.adapts_prefetch and live is None
+        self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
+        #: More records may be here than a slow handler should hold.
+        self._may_hoard = False
         #: Settled before they came: what waits cannot be given back, and is handled.
         self._keeps = options.settled_before
         self._flow_control = FlowControl(options.breaker)
@@ -137,6 +156,7 @@ class RunnerCore:
         going = self._ownership is not None and self._ownership.ends
         return (
             timed
+            or (self._may_hoard and bool(self._running))
             or self._flow_control.resting
             or going
             or bool(self._ending)
@@ -174,6 +194,8 @@ class RunnerCore:
         for record in records:
             if record.attempt > 1 and self._flow_control.defer_retry(now):
                 self._steer(out)
+            if record.attempt > 1 and self._prefetch is not None:
+                self._prefetch.note_retry()
             if not self._admits():
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
@@ -198,6 +220,9 @@ class RunnerCore:
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
             self._queues.add(job)
+            if self._options.max_wait and getattr(record[SUBSCRIPTION_FIELD], "has_backlog", False):
+                self._queues.hurry()
+        self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
         self._fill(now, out)
         if self._flow_control.tries and not self._queues.waiting:
             self._steer(out, again=True)  # what came was another group's: one is still to be tried
@@ -217,6 +242,12 @@ class RunnerCore:
                 queue were not either.
         """
         out: list[Decision] = []
+        if self._prefetch is not None:
+            handled = len(job.company) + 1 if error is None else 0
+            is_last = not self._queues.waiting and len(self._running) == 1
+            if self._prefetch.note_call(now - job.since, handled, is_last=is_last):
+                self._capacity = max(self._capacity, self._prefetch.size)
+                out.append(Resize(self._prefetch.size))
         if job.told:
             self._abandoned -= 1
             self._steer(out)
@@ -245,6 +276,8 @@ class RunnerCore:
             self._cancel(job, Why.TIMEOUT, now, out)
         for job in [job for job in self._ending if job.due is not None and job.due <= now]:
             self._abandon(job, now, out)
+        if self._prefetch is not None and self._may_hoard and self._running:
+            self._give_back_surplus(self._prefetch, now, out)
         if self._flow_control.tick(now, out):
             self._steer(out)
         if self._phase is _Phase.STOPPING and now >= self.stop_at:
@@ -273,8 +306,13 @@ class RunnerCore:
         for each in self._records_at_work():
             if meant(each):
                 each.lost = True
+                break_run(each.record)
         out: list[Decision] = []
-        if self._queues.remove(meant, self._whole(topic, partition)):
+        queue_id = self._whole(topic, partition)
+        if queue_id is None and (job := next(filter(meant, self._queues), None)):
+            break_run(job.record)
+            queue_id = job.queue_id
+        if queue_id is not None and self._queues.remove(meant, queue_id):
             self._steer(out, again=True)
         return out
 
@@ -369,7 +407,7 @@ class RunnerCore:
             if job is None:
                 self._lingers = True
                 break
-            self._running[job] = None
+            self._running[job], job.since = None, now
             self._working += len(job.company) + 1 if job.company else 1
             if self._options.timeout is not None and (timeout := job.options(self._options).timeout):
                 job.due = now + timeout
@@ -428,7 +466,7 @@ class RunnerCore:
         most = (len(stay) + 1) // 2 if in_halves else job.most
         back = [Job(each.record, each.queue_id, most, each.since) for each in stay]
         for again, each in zip(back, stay, strict=True):
-            again.skip, again.handler = each.skip, each.handler
+            again.skip, again.handler, again.number = each.skip, each.handler, each.number
         self._queues.put_back(back)
 
     def _tell(
@@ -555,6 +593,17 @@ class RunnerCore:
         self._flow_control.steer(out, shut=shut, again=again)
         if self._flow_control.shut and not self._keeps:
             self._drop_waiting(out)
+
+    def _give_back_surplus(self, prefetch: Prefetch, now: float, out: list[Decision]) -> None:
+        """Shrink the prefetch if the running calls are slow, and release the records that no longer fit."""
+        if prefetch.note_running(sum(now - job.since for job in self._running), len(self._running)):
+            out.append(Resize(prefetch.size))
+        for job in self._running:
+            job.since = now
+        keep = prefetch.size - sum(not job.lost for job in self._records_at_work())
+        surplus = self._queues.trim(keep, max(2, prefetch.size // self._options.at_once))
+        out += [Settle(job.record, LET_GO) for job in surplus]
+        self._may_hoard = prefetch.size > prefetch.least
 
     def _drop_waiting(self, out: list[Decision]) -> None:
         """Release the records that are not begun."""

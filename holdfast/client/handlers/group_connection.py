@@ -81,6 +81,9 @@ class GroupConnection(Protocol):
         One that cannot count may hand out more: what is too much is released.
         """
 
+    def set_max_in_flight(self, count: int) -> None:
+        """Change how many records the member may hold."""
+
     def let_go(self, topic: str, partition: int) -> None:
         """Release a revoked partition to its next owner; none of its records is being handled."""
 

@@ -28,7 +28,7 @@ class Job:
 
     Args:
         most: records it may be called with, itself included.
-        since: monotonic seconds at which it came.
+        since: monotonic seconds at which it came. While it runs, its call is measured from here.
     """
 
     __slots__ = (
@@ -39,6 +39,7 @@ class Job:
         "leaving",
         "lost",
         "most",
+        "number",
         "queue_id",
         "record",
         "since",
@@ -54,6 +55,8 @@ class Job:
         self.queue_id = queue_id
         self.most = most
         self.since = since
+        #: Its place in the order of arrival.
+        self.number = 0
         #: The handler of the record's type, if the member has several.
         self.handler: AnyHandler | None = None
         #: The others of its batch, in their order.
@@ -133,6 +136,12 @@ class Resume(NamedTuple):
     limit: int | None
 
 
+class Resize(NamedTuple):
+    """Tells the runner how many records the member may hold from now on."""
+
+    records: int
+
+
 class Assign(NamedTuple):
     """Announces new partitions; their records wait until ``on_assigned`` has returned."""
 
@@ -164,4 +173,4 @@ class Warn(NamedTuple):
     call: Job | None = None
 
 
-Decision: TypeAlias = Begin | Cancel | Settle | Pause | Resume | Assign | Revoke | Leave | Warn
+Decision: TypeAlias = Begin | Cancel | Settle | Pause | Resume | Resize | Assign | Revoke | Leave | Warn

@@ -5,12 +5,16 @@ A batch is of several queues, one record of each, or of one queue that is a whol
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, islice
+from operator import attrgetter
 
 from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.job import Job, QueueId
+
+_NUMBER = attrgetter("number")
 
 
 class JobQueues:
@@ -29,7 +33,11 @@ class JobQueues:
         self._ready: deque[Job] = deque()
         #: What came of partitions that are not to be begun yet.
         self._closed: dict[Partition, list[Job]] = {}
-        self.waiting = 0
+        self.waiting = self._added = self._hurried = 0
+
+    def hurry(self) -> None:
+        """Let the jobs that are here begin without waiting for a full batch."""
+        self._hurried = self._added
 
     def close(self, topic: str, partition: int) -> None:
         """Hold back new records of a partition until it is opened."""
@@ -45,6 +53,7 @@ class JobQueues:
     def add(self, job: Job) -> None:
         """Add a job to its queue, or hold it back if its partition is closed."""
         self.waiting += 1
+        job.number = self._added = self._added + 1
         if self._closed:
             come = self._closed.get((job.record.topic, job.record.partition))
             if come is not None:
@@ -89,7 +98,7 @@ class JobQueues:
             queue = self._busy[job.queue_id] or deque[Job]() if self.by_partition else self._ready
             here = len(queue) + 1 if self.by_partition else len(queue)
             full = size if job.handler is None else job.handler.options.batch or 1
-            if job.since + wait <= now or job.most < full or here >= full:
+            if job.since + wait <= now or job.most < full or here >= full or job.number <= self._hurried:
                 break
         else:
             return None
@@ -127,10 +136,24 @@ class JobQueues:
     def free(self, queue_id: QueueId) -> None:
         """Free a queue whose first job is done, which makes the next one ready."""
         behind = self._busy[queue_id]
-        if behind:
+        if not behind:
+            del self._busy[queue_id]
+        elif self.by_partition:
             self._ready.append(behind.popleft())
         else:
-            del self._busy[queue_id]
+            # Brokers blame a crash on the records that were delivered first, so those have to begin first.
+            insort(self._ready, behind.popleft(), key=_NUMBER)
+
+    def trim(self, keep: int, longest_run: int) -> list[Job]:
+        """Remove and return the jobs behind the first of overlong queues, then the newest beyond ``keep``."""
+        overlong = [queue_id for queue_id, behind in self._busy.items() if len(behind or ()) >= longest_run]
+        gone = [job for queue_id in overlong for job in self.drop_behind(queue_id)]
+        while self._ready and self.waiting > keep:
+            job = self._ready.pop()
+            gone += (job, *self.drop_behind(job.queue_id))
+            self.waiting -= 1
+            self.free(job.queue_id)
+        return sorted(gone, key=_NUMBER)
 
     def drop_behind(self, queue_id: QueueId) -> Iterable[Job]:
         """Remove and return the jobs behind the first of a busy queue."""
@@ -164,7 +187,7 @@ class JobQueues:
             if behind:
                 gone += filter(meant, behind)
                 self._busy[each] = deque(job for job in behind if not meant(job))
-        firsts = [job for job in self._ready if meant(job)]
+        firsts = list(islice(filter(meant, self._ready), None if queue_id is None else 1))
         for job in firsts:
             self._ready.remove(job)
             self.free(job.queue_id)

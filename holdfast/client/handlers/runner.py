@@ -11,7 +11,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
-from holdfast.client.consuming.deliveries import settled_through
+from holdfast.client.consuming.deliveries import is_behind_break, settled_through
 from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.handlers.calls import Calls
 from holdfast.client.handlers.classify import Outcome, Verdict
@@ -28,6 +28,7 @@ from holdfast.client.handlers.job import (
     Job,
     Leave,
     Pause,
+    Resize,
     Resume,
     Revoke,
     Settle,
@@ -42,7 +43,7 @@ from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timer, Timers
 from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.model.events import ReplayOffered
-from holdfast.client.model.handler_errors import LeaseOverdue, LeaseUnconfirmed, PayloadError
+from holdfast.client.model.handler_errors import LeaseOverdue, LeaseUnconfirmed, PayloadError, RunBroken
 from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import (
@@ -367,6 +368,8 @@ class Runner:
                     self._connection.pause(breaker=breaker)
                 case Resume(limit):
                     self._connection.resume(limit)
+                case Resize(count):
+                    self._connection.set_max_in_flight(count)
                 case Warn(text, records, call):
                     self._failure_log.warn(text, records, call or ended)
                 case Assign(partitions):
@@ -441,7 +444,7 @@ class Runner:
         if late:
             if not self._core.left:
                 self._failure_log.ended_late(job)
-        elif isinstance(error, LeaseUnconfirmed | LeaseOverdue):
+        elif isinstance(error, LeaseUnconfirmed | LeaseOverdue | RunBroken):
             if self._lease_warnings.allows(self._timers.time()):
                 logger.warning("%s: %s %s", self.handler.name, job.place, error)
         elif error is not None and halved:
@@ -469,6 +472,8 @@ class Runner:
                 raise LeaseUnconfirmed("is not begun until the leader confirms its lease")
             if self._connection.is_overdue(each.record):
                 raise LeaseOverdue("is given back, because it has waited here for the group's max_lease")
+            if self.handler.options.ordering == "key" and is_behind_break(each.record):
+                raise RunBroken("is given back, because an earlier record of its key has to come first")
 
     async def _wait_for_leases(self) -> None:
         try:

@@ -116,6 +116,7 @@ class Starter:
             static_grace=static_grace,
             lets_go=options.lets_go,
             own_topics=True,
+            key_runs=True,
             on_event=heard,
         )
         if replay is None:

@@ -187,11 +187,16 @@ class Options:
 
     @property
     def capacity(self) -> int:
-        """Return the most records held here, those being handled included."""
+        """Return the most records held here at first, those being handled included."""
         if self.prefetch is not None:
             return self.prefetch
         in_bulk = self.ordering == "partition" and not self.settled_before
         return max(min(_PREFETCH * self.at_once, _MAX_PREFETCH), _PREFETCH_IN_ORDER if in_bulk else 0)
+
+    @property
+    def adapts_prefetch(self) -> bool:
+        """Tell whether quick calls raise the prefetch above ``capacity``."""
+        return self.prefetch is None and self.ordering != "partition" and not self.settled_before
 
     def replay_capacity(self, rate: float) -> int:
         """Return the most replayed records held here; more would be handled in a burst above the rate."""
@@ -426,6 +431,7 @@ def subscriber(
         max_wait: the seconds that the first record of a batch may wait for more records.
         prefetch: the maximum number of records that the worker holds, including those in progress. The
             default is twice ``concurrency`` times ``batch``, and at least 1,000 with ordering by partition.
+            With other orderings it grows to 20 ms of work, up to 2,000 records, except with "at_most_once".
         prefetch_bytes: the approximate maximum size of those records; None means no limit. The records in
             progress may exceed it. It has no effect with "at_most_once".
         retry: the number of attempts, and the delays between them.

@@ -15,12 +15,16 @@ SUBSCRIPTION_FIELD: Final = 8
 class Delivery:
     """Holds a member and the number of one of its deliveries. It acts as the member if it is unpacked."""
 
-    __slots__ = ("_member", "number", "sent_us")
+    __slots__ = ("_member", "broken_at", "has_backlog", "number", "sent_us")
 
     def __init__(self, member: Any, number: int, sent_us: int = 0) -> None:
         self._member = member
         self.number = number
         self.sent_us = sent_us
+        #: Further records of a key wait for one of this delivery.
+        self.has_backlog = False
+        #: The first offset of each key that was nacked or lost, by topic, partition and key.
+        self.broken_at: dict[tuple[str, int, bytes | None], int] = {}
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_member"), name)

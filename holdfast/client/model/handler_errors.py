@@ -72,6 +72,10 @@ class LeaseOverdue(GivenBack):
     """Says that a call was not begun, because its record has waited for the group's longest lease."""
 
 
+class RunBroken(GivenBack):
+    """Says that a call was not begun, because an earlier record of its key has to be delivered again."""
+
+
 class RecordTaken(GivenBack):
     """Reports a transaction that was refused because its record is settled or another member's."""
 

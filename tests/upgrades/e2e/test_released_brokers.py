@@ -1,6 +1,7 @@
 """Today's clients work with brokers of release 0.3, and say so where those lack a feature."""
 
 import asyncio
+import itertools
 
 import pytest
 
@@ -8,6 +9,7 @@ import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.consuming.lease_clock import LeaseClock
+from holdfast.client.handlers.prefetch import Prefetch
 from holdfast.client.publishing.reservations import Reservations
 from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import FailedPreconditionError
@@ -99,3 +101,26 @@ async def test_a_paused_member_gets_its_leases_confirmed(tmp_path, monkeypatch, 
             if level > 1:
                 await bus.run(signals=False)
     assert begun == [0, 1, 2] * (2 if level > 1 else 1)
+
+
+async def test_a_quick_handler_keeps_order_and_attempts_without_runs(tmp_path, monkeypatch):
+    """Release 0.5 ignores the request for runs, and follows a prefetch that grows and shrinks."""
+    sizes = itertools.cycle((200, 4))
+    monkeypatch.setattr(Prefetch, "_wanted", lambda *_: next(sizes))
+    cluster, calls = LocalCluster(tmp_path, size=1), []
+    cluster.brokers["n1"].release = released.source(released.FIFTH_LEVEL)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus, asyncio.timeout(60):
+            await bus.create_topic("t", partitions=1)
+            await bus.publish_many("t", range(40), ["k"] * 40)
+
+            @bus.subscriber("t", group="g", ordering="key", concurrency=2)
+            async def handle(record: holdfast.Record) -> None:
+                calls.append((record.offset, record.attempt))
+                if calls[-1] == (20, 1):
+                    raise holdfast.RetryLater(0)
+                if record.offset == 39:
+                    bus.stop()
+
+            await bus.run(signals=False)
+    assert calls == sorted([(20, 2), *((offset, 1) for offset in range(40))])

@@ -1,0 +1,63 @@
+"""Sizes a handler's prefetch by the duration of its calls. No I/O, no clock."""
+
+from __future__ import annotations
+
+#: A worker holds about this many seconds of work, which covers a round trip to a busy leader.
+_AHEAD = 0.02
+_MAX_RECORDS = 2_000
+_MAX_GROWTH = 4
+#: A worker that has run out of records reviews its size after this many calls already.
+_FEW_CALLS = 4
+
+
+class Prefetch:
+    """Tracks ``size``, the number of records that a worker should hold.
+
+    Args:
+        least: the size at the start, and for slow calls.
+        at_once: how many records the worker's calls take together.
+    """
+
+    def __init__(self, least: int, at_once: int) -> None:
+        self.size = self.least = least
+        self._at_once = at_once
+        #: The size is reviewed when this many records have been handled.
+        self._awaited = least
+        self._has_seen_retry = self._was_reviewed = False
+        self._calls = self._handled = 0
+        self._seconds = 0.0
+
+    def note_retry(self) -> None:
+        """Keep a new worker's size small, because one of the next records may have killed its predecessor.
+
+        Brokers blame a crash on the first unsettled records, so unsent acks would hide the right one.
+        """
+        self._has_seen_retry = True
+
+    def note_call(self, seconds: float, handled: int, *, is_last: bool) -> bool:
+        """Count a call that has handled so many records, and tell whether the size has changed."""
+        self._seconds += seconds
+        self._calls += handled > 0
+        self._handled += handled
+        is_due = self._handled >= self._awaited or (is_last and self._calls >= _FEW_CALLS)
+        return is_due and self._resize(self._wanted(self._calls))
+
+    def note_running(self, seconds: float, calls: int) -> bool:
+        """Count further seconds of calls that still run, and tell whether the size has shrunk."""
+        self._seconds += seconds
+        wanted = self._wanted(self._calls + calls)
+        return wanted < self.size and self._resize(wanted)
+
+    def _wanted(self, calls: int) -> int:
+        # The first review changes nothing, because the retry may come only with the second delivery.
+        if not self._was_reviewed or (self._has_seen_retry and self._handled < _MAX_RECORDS):
+            return self.least
+        fitting = self._at_once * int(_AHEAD * calls / max(self._seconds, 1e-9))
+        wanted = max(self.least, min(fitting, _MAX_GROWTH * self.size, _MAX_RECORDS))
+        # Shrinking gives records back, which a small difference is not worth.
+        return self.size if max(self.least, self.size // 2) < wanted < self.size else wanted
+
+    def _resize(self, size: int) -> bool:
+        before, self.size, self._was_reviewed = self.size, size, True
+        self._awaited, self._calls, self._seconds = self._handled + size, 0, 0.0
+        return size != before
