@@ -40,6 +40,8 @@ class Crew(Work):
     group = "crew"
     topic, dead = "tasks", "tasks.dead"
     topics = {topic: 3, dead: 1, _MADE: 1}
+    #: This share of the calls is slow.
+    slow = 0.4
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__(rng)
@@ -88,6 +90,26 @@ class Crew(Work):
             "start": "earliest",
             "max_unacked": self.max_unacked,
         }
+
+
+class Rush(Crew):
+    """Describes quick handlers with a backlog, whose prefetch grows and whose keys come in runs."""
+
+    group = "rush"
+    topic, dead = "rush", "rush.dead"
+    topics = {topic: 2, dead: 1, _MADE: 1}
+    rates = (40.0, 80.0)
+    slow = 0.02
+
+    def __init__(self, rng: random.Random) -> None:
+        super().__init__(rng)
+        self.ordering = rng.choice(("key", "key", "key", "none"))
+        self.semantics = rng.choice(("at_least_once", "at_least_once", "exactly_once"))
+        self.concurrency = rng.choice((1, 3))
+        self.prefetch = rng.choice((None, None, 10 * (self.batch or 1) * self.concurrency))
+        self.longest = rng.choice((0.1, 1.0))
+        self.failing, self.rare = 0.04, 100
+        self.max_unacked, self.hooked = 50_000, False
 
 
 class Hand(Worker):
@@ -241,7 +263,7 @@ class Hand(Worker):
 
     async def _work_on(self, records: Sequence[Record], note: Called) -> None:
         rng, work = self.rng, self.work
-        slow = not self.settling and rng.random() < 0.4
+        slow = not self.settling and rng.random() < work.slow
         try:
             await asyncio.sleep(work.longest * rng.random() ** 2 if slow else _MOMENT)
         except asyncio.CancelledError:

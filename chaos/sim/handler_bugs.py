@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
+from holdfast.client.handlers import runner
 from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.hooks import Hooks, Partition
@@ -59,7 +60,16 @@ def _open_unhooked() -> AbstractContextManager[None]:
     )
 
 
+def _run_goes_on() -> AbstractContextManager[None]:
+    """Handle the rest of a key's run after one of its records has failed."""
+    return together(
+        replaced(JobQueues, "drop_behind", lambda *_: ()),
+        replaced(runner, "is_behind_break", lambda _: False),
+    )
+
+
 PLANTED = (
+    Planted("run_goes_on", "a key's run continues behind a failed record", _run_goes_on),
     Planted("lane_freed_early", "a queue continues before its cancelled call has ended", _lane_freed_early),
     Planted("stop_charges", "what a stop ends is charged an attempt", _stop_charges),
     Planted("let_go_early", "a partition is released before its hook has returned", _let_go_early),

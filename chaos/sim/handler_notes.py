@@ -14,6 +14,7 @@ from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.model import events
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record
 from holdfast.client.publishing.transaction import Transaction, TransactionResult
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, TransactionRefusedError
@@ -42,6 +43,8 @@ class Held:
         self.received = received
         self.fence = notes.fence(self.spot)
         self.begun = False
+        #: It came in a run, behind another record of its key.
+        self.follows = False
         #: It was taken away.
         self.lost = False
 
@@ -76,12 +79,15 @@ class HandlerNotes:
         self._asked: dict[Partition, tuple[float, float]] = {}
         self.member: MemberNotes | None = None
         self._group = ""
+        self._membership: Membership | None = None
+        #: The number of the last delivery of each key.
+        self._deliveries: dict[tuple[str, int, bytes], int] = {}
 
     # -- what is watched ---------------------------------------------------------------------
 
     def watch(self, member: Membership) -> None:
         """A member was made; nothing has come yet."""
-        self._group = member.group
+        self._group, self._membership = member.group, member
         self.member = MemberNotes(
             self._history, self._client, self._life, member, self._clock, self._take_away
         )
@@ -181,6 +187,8 @@ class HandlerNotes:
 
     def called(self, records: Sequence[Record]) -> Called:
         """A handler was called with these."""
+        for record in records:
+            self._begins(record, is_called=True)
         note = Called(
             client=self._client,
             program=self._program,
@@ -224,14 +232,27 @@ class HandlerNotes:
     def _came(self, record: Record) -> None:
         assert self.member is not None
         held = Held(record, self.member, self._clock())
+        definition = self._membership and self._membership.definition
+        if record.key and definition and definition.ordering == bus_pb2.ORDERING_KEY:
+            key, delivery = (record.topic, record.partition, record.key), record[SUBSCRIPTION_FIELD]
+            assert isinstance(delivery, Delivery)
+            held.follows = self._deliveries.get(key) == delivery.number
+            self._deliveries[key] = delivery.number
         # One that a program has, and is handed again, for it was silent, is still what it was: what is said
         # of it first counts.
         self._held.setdefault(held.spot, held)
 
-    def _begins(self, record: Record) -> None:
+    def _begins(self, record: Record, *, is_called: bool = False) -> None:
         held = self._held.get((record.topic, record.partition, record.offset))
         if held is None or held.begun or not self._alive() or self.member is None:
             return  # a batch that is tried again in parts
+        if held.follows:
+            if not is_called:
+                return
+            # The worker keeps the order within a run, so the record counts as delivered when it is called.
+            assert self._membership is not None
+            _ = self._membership._handed  # This notes the pending ack of the record before it.
+            held.received = self._clock()
         held.begun = True
         self.member.handed(record, held.session, held.received, held.fence)
 

@@ -39,6 +39,8 @@ class Work:
     group = "workers"
     topic, dead = TOPIC, DEAD
     topics: Mapping[str, int] = TOPICS
+    #: Its publisher sends one of these numbers of records a second.
+    rates = (5.0, 20.0)
 
     def __init__(self, rng: random.Random) -> None:
         self.ordering: Ordering = rng.choice(("key", "key", "none", "partition"))

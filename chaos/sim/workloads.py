@@ -13,7 +13,7 @@ from holdfast.chaos.sim.archiving import Archiver
 from holdfast.chaos.sim.callers import Caller, Calls
 from holdfast.chaos.sim.compaction import Rewriter
 from holdfast.chaos.sim.consumers import Consumer
-from holdfast.chaos.sim.crew import Crew, Hand
+from holdfast.chaos.sim.crew import Crew, Hand, Rush
 from holdfast.chaos.sim.cuts import Cutter
 from holdfast.chaos.sim.erasers import Eraser, Vacuumer
 from holdfast.chaos.sim.filters import Filtered
@@ -52,6 +52,7 @@ _WORKS: dict[
     "callers": (Calls, Caller, "f"),
     "tenants": (Shared, Worker, "m"),
     "filtered": (Filtered, Worker, "v"),
+    "rush": (Rush, Hand, "rush"),
 }
 
 
@@ -132,7 +133,7 @@ class Workloads:
         drawn = front.cluster.world.stream(guest)
         work = make(drawn)
         self.works.append(work)
-        rate = drawn.choice((5.0, 20.0))
+        rate = drawn.choice(work.rates)
         actors: list[Actor] = [Publisher(front, history, f"{name}p", {work.topic: 1.0}, rate)]
         actors += [member(front, history, f"{name}{at + 1}", work) for at in range(work.members)]
         if isinstance(work, Desk):

@@ -12,9 +12,13 @@ from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.sim.plan import Plan, make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.client.consuming.membership import Membership
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 
 #: In order with hooks, by key, in no order; by transactions, at most once; batches and single records.
 SEEDS = (2, 5, 13, 24, 28, 60, 97, 107)
+#: This seed draws a group that is ordered by key, and leaves the prefetch to its workers.
+RUSH_SEED = 1
 
 
 def _plan(seed: int) -> Plan:
@@ -48,6 +52,28 @@ def test_what_handlers_are_promised_holds_and_there_is_something_to_judge() -> N
     for what in ("cancelled", "assigned", "revoked", "asked", "failed", "stopped", "died", "transaction"):
         assert seen[what] > 2, what
     assert {"ack", "nack", "park", "release"} <= set(seen)
+
+
+@pytest.mark.slow
+def test_quick_handlers_get_runs_and_a_changing_prefetch(monkeypatch: pytest.MonkeyPatch) -> None:
+    seen: Counter[str] = Counter()
+    extend, resize = KeyedFlow.extend_run, Membership.set_max_in_flight
+
+    def extending(*given):
+        for pick in extend(*given):
+            seen["in a run"] += 1
+            yield pick
+
+    def resizing(member: Membership, count: int) -> None:
+        seen["grown" if count > member._max_in_flight else "shrunk"] += 1
+        resize(member, count)
+
+    monkeypatch.setattr(KeyedFlow, "extend_run", extending)
+    monkeypatch.setattr(Membership, "set_max_in_flight", resizing)
+    assert not run(replace(_plan(RUSH_SEED), guests=("rush",))).violations
+    assert seen["in a run"] > 20
+    assert seen["grown"]
+    assert seen["shrunk"]
 
 
 @pytest.mark.slow
