@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from holdfast.cli.input.schema_files import read_schema
 from holdfast.schemas.documents import to_text
+from holdfast.schemas.files import read_schema
 from holdfast.schemas.validator import Validator
 
 INT, TEXT = {"type": "integer"}, {"type": "string"}

@@ -151,7 +151,7 @@ def delete(
 
 def _load(argument: str) -> Any:
     """Return the Python object or the JSON document that an argument names."""
-    from holdfast.cli.input.schema_files import SUFFIXES, read_schema
+    from holdfast.schemas.files import SUFFIXES, read_schema
 
     if "://" in argument:
         raise typer.BadParameter("URLs are not fetched; save the schema in a file")
