@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast.common import feature_levels
-from holdfast.settings import units
+from holdfast.settings import losses, units
 from holdfast.settings.setting import Setting
 
 _DAY = 86_400
@@ -16,7 +16,12 @@ ACK_TIMEOUT_BOUNDS = (5, _DAY)
 
 _SETTINGS = (
     Setting(
-        "topics", units.Names("TOPIC"), "A topic that the group reads.", default=(), flags=("--topic", "-t")
+        "topics",
+        units.Names("TOPIC"),
+        "A topic that the group reads.",
+        default=(),
+        flags=("--topic", "-t"),
+        loss=losses.SOURCES,
     ),
     Setting(
         "patterns",
@@ -25,6 +30,7 @@ _SETTINGS = (
         default=(),
         zero="the group has no patterns",
         flags=("--pattern",),
+        loss=losses.SOURCES,
     ),
     Setting(
         "exclude",
@@ -34,6 +40,7 @@ _SETTINGS = (
         zero="nothing is excluded",
         feature=feature_levels.GROUP_EXCLUSIONS,
         wire="exclude.patterns",
+        loss=losses.EXCLUDED,
     ),
     Setting(
         "semantics",
@@ -112,6 +119,7 @@ _SETTINGS = (
         units.Start(),
         "Where the group starts: earliest, latest, a cut or a time.",
         default="earliest",
+        loss=losses.EARLIER,
     ),
     Setting(
         "max_unacked",
@@ -168,6 +176,7 @@ _SETTINGS = (
         default="",
         zero="the group has no filter",
         feature=feature_levels.FILTERS,
+        loss=losses.FILTERED,
     ),
     Setting(
         "on_filter_error",
@@ -176,6 +185,7 @@ _SETTINGS = (
         default="skip",
         feature=feature_levels.FILTER_LETTERS,
         wire="dead_letter_filter_errors",
+        loss=losses.FAILED,
     ),
 )
 GROUP_SETTINGS = {each.name: each for each in _SETTINGS}

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from holdfast.common.feature_levels import Feature
 from holdfast.errors import InvalidArgumentError
+from holdfast.settings.losses import Loss
 from holdfast.settings.units import Unit
 
 
@@ -19,6 +20,7 @@ class Setting(NamedTuple):
         zero_word: the word by which people ask for that meaning.
         feature: the feature that brought the setting, if the first release did not have it.
         fixed: whether the setting can never change after creation.
+        loss: which changes of the setting remove or skip records.
         written: the name in files, if it is not ``name``.
         flags: the names of the option, if they do not follow from the name in files.
         wire: the path of the protobuf field, if it is not ``name``.
@@ -33,6 +35,7 @@ class Setting(NamedTuple):
     zero_word: str = "none"
     feature: Feature | None = None
     fixed: bool = False
+    loss: Loss | None = None
     written: str = ""
     flags: tuple[str, ...] = ()
     wire: str = ""

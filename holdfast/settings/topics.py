@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from holdfast.common import feature_levels
 from holdfast.common.priorities import Priority
-from holdfast.settings import units
+from holdfast.settings import losses, units
 from holdfast.settings.setting import Setting
 
 _DAY_MS = 86_400_000
@@ -37,6 +37,7 @@ TOPIC_LIMITS = (
         "Remove records that are older than this, such as 7d.",
         zero="records are kept forever",
         written="retention",
+        loss=losses.OLD_RECORDS,
     ),
     Setting(
         "retention_bytes",
@@ -44,6 +45,7 @@ TOPIC_LIMITS = (
         "Remove the oldest records when a partition exceeds this size, such as 10GiB.",
         zero="partitions grow without a limit",
         written="retention_size",
+        loss=losses.OLD_RECORDS,
     ),
     Setting(
         "idempotency_ttl_ms",
@@ -52,6 +54,7 @@ TOPIC_LIMITS = (
         bounds=(1_000, 7 * _DAY_MS),
         zero="the topic refuses idempotency keys",
         written="idempotency_ttl",
+        loss=losses.KEYS,
     ),
     Setting(
         "backlog",
@@ -77,6 +80,7 @@ TOPIC_LIMITS = (
         zero="compaction is off",
         feature=feature_levels.COMPACTION,
         written="compact_after",
+        loss=losses.REPLACED_RECORDS,
     ),
     Setting(
         "tombstone_ttl_ms",
@@ -87,6 +91,7 @@ TOPIC_LIMITS = (
         zero_word="default",
         feature=feature_levels.COMPACTION._replace(field="limits.tombstone_ttl_ms"),
         written="tombstone_ttl",
+        loss=losses.TOMBSTONES,
     ),
     Setting(
         "archive_after_ms",
