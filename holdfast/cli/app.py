@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.commands import (
+    apply,
     archive,
     auth,
     backup,
@@ -104,6 +105,7 @@ app.command("erase", rich_help_panel=_DATA)(erase.erase)
 app.command("where", rich_help_panel=_DATA)(where.where)
 app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
 app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
+app.command("apply", rich_help_panel=_STATE)(apply.apply)
 app.command("doctor", rich_help_panel=_STATE)(doctor.doctor)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)

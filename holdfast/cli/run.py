@@ -53,6 +53,8 @@ def _narrowed(name: str | None) -> typer.Typer:
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code."""
     as_json = "--json" in arguments
+    # As with diff, 1 means "differs" for this command.
+    failed = USAGE if "apply" in arguments[:1] else FAILED
     try:
         tree = command_tree(arguments[0] if arguments else None)
         # What options leave behind is this command's alone.
@@ -67,10 +69,10 @@ def run(arguments: Sequence[str]) -> int:
         return _usage(error)
     except HoldfastError as error:
         report(error, as_json=as_json)
-        return FAILED
+        return failed
     except MissingExtraError as error:
         report(FailedPreconditionError(str(error)), as_json=as_json)
-        return FAILED
+        return failed
     except SystemExit as stop:
         if isinstance(stop.__context__, BrokenPipeError):  # which Typer takes for a failure
             return _reader_left()
@@ -80,7 +82,7 @@ def run(arguments: Sequence[str]) -> int:
     except OSError as error:
         where = f"{error.filename}: " if error.filename else ""
         note(f"holdfast: {where}{error.strerror or error}")
-        return FAILED
+        return failed
     except Exception as error:
         # A fault of ours. The person at the terminal gets a line; whoever looks into it, the whole story.
         if os.environ.get("HOLDFAST_CLI_TRACEBACK"):
@@ -89,7 +91,7 @@ def run(arguments: Sequence[str]) -> int:
             InternalError(f"{type(error).__name__}: {error}; HOLDFAST_CLI_TRACEBACK=1 shows where"),
             as_json=as_json,
         )
-        return FAILED
+        return failed
 
 
 def _reader_left() -> int:
@@ -109,6 +111,9 @@ def report(error: HoldfastError, *, as_json: bool) -> None:
             "metadata": error.metadata,
         }
         print(json.dumps({"error": body}), file=sys.stderr)
+        return
+    if "problems" in error.metadata:
+        print(plain(f"{error}\nholdfast: nothing was changed", keep="\n"), file=sys.stderr)
         return
     hint = " (a retry may succeed)" if error.retriable else ""
     # The message about a mistake in a condition ends with two lines that point at the mistake.

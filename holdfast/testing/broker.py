@@ -56,18 +56,18 @@ class LocalBroker:
         on_applied: told of each entry of the log.
     """
 
-    def __init__(self, clock: VirtualClock) -> None:
+    def __init__(self, clock: VirtualClock, level: int = LATEST) -> None:
         self.settings = _SETTINGS
         self.store = MemoryStore()
         self.bucket = MemoryBucket()
         self._clock = clock
-        self._limits = limits_of(LATEST)
+        self._limits = limits_of(level)
         self._machine = StateMachine()
         self.times = _Times(clock)
         self.on_applied: Callable[[Applied], None] | None = None
         self._stamped_us = 0
         self._index = journal.read_meta(self.store.writer()).last_index
-        self.configuration = Configuration((Member(NODE_ID),), LATEST, history=secrets.token_bytes(16))
+        self.configuration = Configuration((Member(NODE_ID),), level, history=secrets.token_bytes(16))
         write_applied(self.store.writer(), StoredConfiguration(self._index, self.configuration.encode()))
         self.store.commit()  # Services read the feature level before the first entry, too.
         self._term = 0

@@ -14,11 +14,12 @@ import asyncio
 import logging
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
 from itertools import count
+from pathlib import Path
 from types import ModuleType, TracebackType
 from typing import Any, ClassVar
 
@@ -52,6 +53,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
+from holdfast.client.transport.survey import Survey
 from holdfast.cluster.group_definition import sources_of
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.records import decode_batch
@@ -60,6 +62,7 @@ from holdfast.rpc.services.publish.transact import written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
 from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner
+from holdfast.testing.scratch import set_up
 from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
 from holdfast.v1 import bus_pb2, routes_pb2, schemas_pb2, timers_pb2, topics_pb2
@@ -121,6 +124,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         start: the initial virtual time, as a datetime with a time zone.
         state: what handlers get as ``Context.state``; the client's lifespan then does not run. By default,
             the lifespan is open for the whole block.
+        setup: a file for ``holdfast apply``, which is applied before the lifespan and the handlers start.
 
     Attributes:
         clock: the virtual clock.
@@ -136,6 +140,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         patience: Duration = 1.0,
         start: datetime | str = EPOCH,
         state: object = NO_STATE,
+        setup: str | Path | None = None,
     ) -> None:
         if not isinstance(client, Client | None):
             raise InvalidArgumentError(
@@ -145,6 +150,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             )
         self.clock = VirtualClock(start)
         self._patience = to_wait(patience, "patience")
+        self._setup = setup
         self._broker = LocalBroker(self.clock)
         #: The client is private, so topics are created on first use.
         self._bare = client is None
@@ -176,6 +182,8 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         if self._open is not None:
             raise ClosedError("a TestBus is used once; make another one")
         self._open = True
+        if self._setup is not None:
+            await set_up(self._node, self.clock, Path(self._setup))
         for handler in self._pending.values():
             self._make_topics(handler.options)
         await self._connect()
@@ -448,6 +456,9 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     @property
     def _connected(self) -> Connection:
         return self._client._connected
+
+    def _survey(self, timeout: Duration | None) -> AbstractAsyncContextManager[Survey]:
+        return self._client._survey(timeout)
 
     def replay(self, topic: str | Sequence[str], **options: Any) -> AsyncGenerator[Record, None]:
         """Yield stored records, as ``Client.replay`` does."""

@@ -104,7 +104,7 @@ class LocalEngine:
         return self._broker.times.wall_us()
 
     def status(self) -> EngineStatus:
-        index = self._broker.index
+        index, level = self._broker.index, self._broker.configuration.level
         return EngineStatus(
             node_id=NODE_ID,
             role=Role.LEADER,
@@ -119,7 +119,8 @@ class LocalEngine:
             peers=(),
             accepting_writes=True,
             pending_proposals=0,
-            level=LevelStatus(LATEST, LATEST),
+            # Without a time for the rise, calls would wait in real time for a higher level.
+            level=LevelStatus(level, LATEST, rises_at_us=self.stamp_us() if level < LATEST else 0),
         )
 
     def _answer(self, done: Completed) -> None:

@@ -1,0 +1,58 @@
+"""Applies set-up files to brokers in memory, for a ``TestBus`` and for the rehearsal of a plan."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from holdfast.apply import plan
+from holdfast.apply.file import SetupFile
+from holdfast.client.client import Client
+from holdfast.client.options import ClientOptions
+from holdfast.cluster.levels import LATEST
+from holdfast.common.feature_levels import ARCHIVE
+from holdfast.testing.broker import LocalBroker
+from holdfast.testing.clock import VirtualClock
+from holdfast.testing.services import LocalNode
+from holdfast.testing.stand_in import no_credentials
+
+
+@asynccontextmanager
+async def local_client(node: LocalNode, clock: VirtualClock, *, archive: bool) -> AsyncIterator[Client]:
+    """Open a client of a broker in memory. With ``archive``, give the broker an archive in memory first."""
+
+    def connect(*_: object) -> Any:
+        return node.channel()
+
+    client = Client("memory:1", ClientOptions())
+    client._effects = replace(
+        client._effects, channel=connect, credentials=no_credentials, wall_us=clock.wall_us
+    )
+    async with client:
+        if archive:
+            await client.set_archive(Path("/archive").absolute())
+        yield client
+
+
+@asynccontextmanager
+async def scratch_like(bus: Client) -> AsyncIterator[Client]:
+    """Open a client of an empty broker that has a cluster's feature level, and an archive if that has one."""
+    level = min((await bus.status()).level, LATEST)
+    archive = level >= ARCHIVE.level and bool((await bus.archive_status()).location)
+    clock = VirtualClock(datetime.now(UTC))
+    node = LocalNode(LocalBroker(clock, level), clock)
+    try:
+        async with local_client(node, clock, archive=archive) as client:
+            yield client
+    finally:
+        await node.close()
+
+
+async def set_up(node: LocalNode, clock: VirtualClock, path: Path) -> None:
+    """Apply a file to a broker in memory."""
+    async with local_client(node, clock, archive=True) as bus:
+        await plan.make(bus, await plan.plan(bus, SetupFile(path), scratch_like), lambda _: None)

@@ -1,0 +1,67 @@
+"""`holdfast apply` works against real brokers, in scripts and with few grants."""
+
+import json
+
+import pytest
+
+from holdfast.cli.run import run
+from holdfast.errors import ConfigurationError
+from holdfast.testing import embedded_broker_sync
+from tests.apply.kit import EXAMPLE, apply, exported, planned
+from tests.support.secure_clients import secured
+
+pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
+
+
+def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_path, capsys, monkeypatch):
+    file = tmp_path / "bus.toml"
+    file.write_text(EXAMPLE)
+    with embedded_broker_sync() as address:
+
+        def command(status, *arguments):
+            assert run(["apply", *map(str, arguments), "--endpoint", address]) == status
+            return capsys.readouterr()
+
+        assert "create topics.orders\n  + partitions = 6" in command(1, file, "--check", "--yes").out
+        assert "add --yes" in command(2, file).err
+        monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+        monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
+        command(1, file)
+        assert command(0, "--export").out == ""
+        result = json.loads(command(0, file, "--yes", "--json").out)
+        assert (result["applied"], len(result["changes"])) == (True, 10)
+        assert "matches" in command(0, file).out
+        file.write_text(command(0, "--export").out)
+        command(0, file, "--check")
+        command(2, file, "--export")
+        command(2, tmp_path / "absent.toml", "--check")
+        file.write_text("")
+        assert "no entries" in command(0, file, "--check").err
+        file.write_text("[topics.a]\nx = 1\ny = 2")
+        assert f"\n{file}:3: topics.a.y: unknown key" in command(2, file, "--check").err
+    assert "no broker answers" in command(2, file, "--check").err
+
+
+async def test_a_team_needs_grants_only_for_its_own_names(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await apply(cluster.admin, EXAMPLE + '[topics."holdfast.audit"]\nretention = "90d"')
+        team = await cluster.as_("team", "manage team*", "consume topic:orders", "publish jobs")
+        own = (
+            '[topics.team]\n[groups.team]\ntopics = "orders"\n[routes.team]\ntopics = "orders"\nto = "team"\n'
+        )
+        for other, problem in {
+            '[topics.orders]\nretention = "1d"': "manage",
+            '[topics."orders.big"]': "orders.big",
+            '[groups.team2]\ntopics = "jobs"': "consume",
+            '[routes.team2]\ntopics = "orders"\nto = "jobs"': "manage",
+            '[schedules.nightly]\nvalue = "report"': "grant to consume jobs",
+            '[grants.team]\nmanage = "*"': "grants: ",
+        }.items():
+            with pytest.raises(ConfigurationError, match=f"bus.toml:7: .*{problem}"):
+                await apply(team, own + other)
+        assert len(await planned(team, 'topics.orders.retention = "1d"', authorise=False)) == 1
+        assert len(await apply(team, own)) == 3
+        text, notes = await exported(team)
+        assert "report" not in text
+        for omitted in ("the quotas", "the grants", "schedules.nightly"):
+            assert f"left out {omitted}" in " ".join(notes)

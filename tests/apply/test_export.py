@@ -1,0 +1,132 @@
+"""An export, applied to an empty cluster, gives the same cluster and the same export."""
+
+import asyncio
+from dataclasses import asdict
+from datetime import UTC, datetime
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from holdfast import BacklogLimit, GroupDefinition, Retry, connect
+from holdfast.errors import ConfigurationError
+from holdfast.testing import TestBus
+from tests.apply.kit import apply, empty_cluster, exported, planned
+
+
+def some(**options):
+    return st.fixed_dictionaries({}, optional=options)
+
+
+def seconds(low, high):
+    return st.integers(low * 1000, high * 1000).map(lambda ms: ms / 1000)
+
+
+NAMES = st.text("aB1._-", max_size=4).map("n{}".format)
+TEXT = st.text(max_size=8) | st.text("'\"\\\n\r\x1b\x9b é", max_size=8)
+BYTES = st.binary(max_size=8) | TEXT.map(str.encode)
+AMOUNTS = st.integers(1, 10**12)
+CONDITIONS = st.sampled_from(['json.a == "x"', "json.a == 'é' ||\n json.b == \"\\n\""])
+TOPICS = some(
+    partitions=st.integers(1, 4),
+    max_record_bytes=st.integers(1_000, 500_000),
+    retention_ms=AMOUNTS,
+    retention_bytes=AMOUNTS,
+    idempotency_ttl_ms=st.integers(1_000, 10**8),
+    backlog=st.tuples(st.builds(BacklogLimit, NAMES, max_records=AMOUNTS, max_lag_ms=st.integers(0, 10**6))),
+    priority=st.sampled_from(["bulk", "critical"]),
+    tombstone_ttl_ms=AMOUNTS,
+)
+AGES = some(compact_after_ms=AMOUNTS) | some(archive_after_ms=AMOUNTS)
+GROUPS = some(
+    patterns=st.just(["*"]),
+    exclude=st.just(["x?"]),
+    semantics=st.just("exactly_once"),
+    retry=st.builds(Retry, attempts=st.integers(0, 9), initial=seconds(0, 120), jitter=seconds(0, 1)),
+    ack_timeout=seconds(5, 100),
+    max_lease=seconds(0, 100),
+    start=st.just("latest")
+    | st.datetimes(datetime(1971, 1, 1), datetime(2100, 1, 1), timezones=st.just(UTC)),
+    max_unacked=st.sampled_from([1, 50_000, 200_000]),
+    where=CONDITIONS,
+    on_filter_error=st.just("dead_letter"),
+)
+TENANTS = st.sampled_from([{}, {"ordering": "none", "fair_by": "key", "tenant_rate": "7/5m"}])
+ROUTES = some(
+    where=CONDITIONS, new_key=st.just("json.id"), exclude=st.just("x1"), dead_letter=st.just("dead")
+)
+RECORDS = some(key=BYTES, headers=st.lists(st.tuples(st.sampled_from(["a", "b.c", "é "]), BYTES), max_size=3))
+TIMINGS = st.fixed_dictionaries({"every": st.integers(10**6, 10**10).map(lambda us: us / 1e6)}) | st.just(
+    {"cron": "@daily", "timezone": "Europe/Berlin", "missed": "all"}
+)
+
+
+async def fill(bus, draw):
+    await bus.create_topic("dead")
+    await bus.create_topic("copies")
+    for name in draw(st.lists(NAMES, min_size=1, max_size=2, unique=True)):
+        await bus.create_topic(name, **draw(TOPICS), **draw(AGES))
+        definition = GroupDefinition(topics=name, dead_letter="dead", **draw(GROUPS), **draw(TENANTS))
+        await bus.put_group(name, definition)
+        await bus.set_route(name, [name, "x*"], to="copies", **draw(ROUTES))
+        await bus.set_schedule(name, "copies", draw(BYTES), **draw(RECORDS), **draw(TIMINGS))
+        if draw(st.booleans()):
+            await bus.pause_schedule(name)
+        await bus.set_schema(name, {"enum": [None, draw(TEXT)]}, **draw(some(mode=st.just("warn"))))
+        for identity, topic in draw(st.lists(st.sampled_from([("*", ""), ("*", name), ("topics", name)]))):
+            await bus.set_quota(identity, topic, bytes_per_second=draw(AMOUNTS))
+        await bus.allow("a.b", draw(st.sampled_from(["publish", "consume", "manage"])), f"topic:{name}*")
+
+
+async def seen_by_a_client(bus):
+    """Describe a cluster without the export, which could lose a value in both directions."""
+    topics = await bus.topics()
+    found = [*topics, *await bus.routes(), *await bus.schedules(), *await bus.quotas(), *await bus.grants()]
+    found += [group.definition for group in await bus.groups()] + [await bus.schema(t.name) for t in topics]
+    return [{k: v for k, v in asdict(each).items() if not k.endswith("_at")} for each in found if each]
+
+
+@pytest.mark.slow
+@settings(max_examples=20, phases=[Phase.generate])
+@given(st.data())
+def test_an_export_applied_to_an_empty_cluster_gives_the_same_export(data):
+    async def check():
+        async with empty_cluster(archive=True) as first, empty_cluster(archive=True) as second:
+            await fill(first, data.draw)
+            text, _ = await exported(first)
+            assert text.replace("\n", "").isprintable()
+            await apply(second, text)
+            assert await exported(second) == (text, [])
+            assert await seen_by_a_client(second) == await seen_by_a_client(first)
+
+    asyncio.run(check())
+
+
+async def test_an_export_has_no_tokens_and_names_what_it_cannot_carry():
+    async with TestBus(bus := connect("127.0.0.1:1")) as test:
+        await bus.set_archive("/archive")
+        await apply(bus, "[topics.a]\n[topics.gone]\n[groups.orphan]\ntopics = 'gone'")
+        await bus.delete_topic("gone")
+        await bus.publish("a", b"1")
+        await bus.create_token("shop")
+        async with bus.subscribe("a", group="passing") as records:
+            await anext(aiter(records))
+            with pytest.raises(ConfigurationError, match="cannot change"):
+                await planned(bus, "groups.passing.ordering = 'key'")
+        await test.settle()
+        text, (implicit, orphan) = await exported(bus)
+        assert text == '[topics.a]\n\n[groups.orphan]\ntopics = ["gone"]\n'
+        assert "left out groups.passing" in implicit
+        assert "would refuse groups.orphan" in orphan
+        assert await planned(bus, text) == []
+        await apply(bus, "groups.passing.ordering = 'key'")
+        assert not (await bus.group("passing")).implicit
+
+
+async def test_a_start_at_a_cut_is_kept_but_not_exported():
+    async with empty_cluster() as bus:
+        await bus.create_topic("a")
+        await bus.put_group("g", GroupDefinition(topics="a", start=(cut := await bus.cut())))
+        await apply(bus, "groups.g.jitter = 0")
+        assert (await bus.group("g")).definition.start == cut
+        assert "start" not in (await exported(bus))[0]

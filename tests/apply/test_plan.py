@@ -1,0 +1,220 @@
+"""A file is checked as a whole, changes only what it names, and can be applied again."""
+
+import itertools
+
+import pytest
+
+import holdfast
+from holdfast.apply import plan
+from holdfast.errors import ConfigurationError, FailedPreconditionError, UnavailableError
+from holdfast.testing import TestBus
+from tests.apply.kit import EXAMPLE, apply, empty_cluster, exported, planned
+
+
+@pytest.fixture
+async def bus():
+    async with empty_cluster() as client:
+        await apply(client, EXAMPLE)
+        yield client
+
+
+async def problems(bus, text):
+    index = (await bus.status()).applied_index
+    with pytest.raises(ConfigurationError) as caught:
+        await apply(bus, text)
+    assert (await bus.status()).applied_index == index
+    return [line.partition("bus.toml:")[2] for line in str(caught.value).splitlines() if "bus.toml" in line]
+
+
+async def test_a_second_run_changes_nothing_in_any_spelling_or_encoding(bus):
+    text = EXAMPLE.replace("30d", "720 hours").replace("30 2 *", "30  2 *").replace('["orders"]', '"orders"')
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        assert await planned(bus, text.replace("\n", "\r\n").encode(encoding)) == []
+
+
+async def test_what_the_file_does_not_name_stays(bus):
+    await bus.pause_schedule("nightly")
+    before, _ = await exported(bus)
+    text = """
+        topics.orders.priority = "bulk"
+        schemas.orders.mode = "warn"
+        groups.billing.jitter = 0.5
+        routes.big.new_key = "json.id"
+        schedules.nightly.key = "k"
+        quotas.shop.streams = 3
+        grants.shop.consume = ["jobs"]
+        grants.shop.publish = []"""
+    await apply(bus, text)
+    added = [line.split(".", 2)[2] for line in text.splitlines()[1:-1]]
+    assert sorted((await exported(bus))[0].splitlines()) == sorted(before.splitlines() + added)
+
+
+async def test_options_can_be_turned_off_or_replaced(bus):
+    await apply(bus, 'topics.orders.retention="none"\nroutes.big.where="none"\nschedules.nightly.every="1h"')
+    assert (await bus.topic("orders")).retention_ms == 0
+    assert (await bus.route("big")).where is None
+    assert (await bus.schedule("nightly")).every == 3600
+
+
+async def test_all_mistakes_are_reported_at_once_with_their_lines(bus):
+    lines = [
+        ("[topics.fine]", ""),
+        ("[topic.a]", "topic: unknown section; did you mean topics?"),
+        ("[topics.eu.orders]", '[topics."eu.orders"]'),
+        ("[topics.orders]", ""),
+        ('retension = """', "topics.orders.retension: unknown key; did you mean retention?"),
+        ('partitions = 1"""', ""),
+        ("compact_after = 7", "not a duration"),
+        ("partitions = 2", "repartitioning"),
+        ("[topics.old]", "holdfast archive set"),
+        ('archive_after = "1d"', ""),
+        ("[groups.of_a_refused_topic]", ""),
+        ('topics = ["old"]', ""),
+        ("[groups.billing]", ""),
+        ('ordering = "none"', "holdfast group delete"),
+        ("[groups.new]", ""),
+        ('topics = ["ordres"]', "neither the file nor the cluster has a topic 'ordres'"),
+        ('start = "-1h"', "holdfast group seek"),
+        ("[routes.big]", ""),
+        ('where = "json.cents >"', "routes.big.where"),
+        ("[routes.half]", "topics is missing"),
+        ("[routes.back]", ""),
+        ('topics = "orders.big"', ""),
+        ('to = "orders"', "circle"),
+        ("[schedules.nightly]", ""),
+        ('cron = "61 * * * *"', "schedules.nightly.cron"),
+        ("[schemas.orders]", "holdfast schema set orders FILE --force"),
+        ("""document = '{"type": "string"}'""", ""),
+        ("[schemas.jobs]", ""),
+        ('file = "absent.json"', "absent.json"),
+        ("[quotas.shop.topics.orders]", ""),
+        ("streams = 1", "for all topics"),
+        ("[[grants]]", "[grants.NAME]"),
+    ]
+    found = await problems(bus, "\n".join(line for line, _ in lines))
+    expected = {number: text for number, (_, text) in enumerate(lines, 1) if text}
+    assert [int(each.partition(":")[0]) for each in found] == list(expected), "\n".join(found)
+    for problem, text in zip(found, expected.values(), strict=True):
+        assert text in problem
+
+
+async def test_a_file_that_is_not_toml_is_reported_with_its_line(bus):
+    assert "line 2, column 14); text, durations" in (await problems(bus, "[topics.a]\nretention = 7d"))[0]
+    assert (await problems(bus, "\n# für\n".encode("cp1252")))[0].startswith("2: this is not UTF-8")
+
+
+async def test_an_earlier_schema_does_not_pass_for_applied(bus):
+    await bus.set_schema("orders", {"type": "object", "required": ["cents"], "title": "Order"})
+    assert "earlier version" in (await problems(bus, EXAMPLE))[0]
+
+
+async def test_a_lower_feature_level_refuses_before_anything_changes():
+    async with empty_cluster(level=3) as bus:
+        found = await problems(bus, EXAMPLE)
+        assert len(found) == 3, "\n".join(found)
+        assert all("level" in each for each in found)
+        await apply(bus, "[topics.a]")
+        assert (await exported(bus))[0] == "[topics.a]\n"
+
+
+async def test_only_changes_that_remove_or_skip_records_warn(bus):
+    await bus.publish("jobs", b"1")
+    await apply(bus, 'topics.jobs = {compact_after = "1h", idempotency_ttl = "1h"}')
+    for text, warning in {
+        'topics.orders.retention = "1d"': "removes old",
+        'topics.orders.retention = "90d"': "",
+        'topics.orders.retention = "0s"': "forever",
+        'topics.new.retention = "1d"': "",
+        'topics."orders.big".retention_size = "1GB"': "removes old",
+        'topics.orders.compact_after = "1d"': "later record",
+        'topics.jobs.tombstone_ttl = "1h"': "miss deletions",
+        'topics.jobs.idempotency_ttl = "1m"': "forgets",
+        'groups.billing.topics = ["jobs"]': "stops reading",
+        'groups.billing.topics = ["jobs", "orders"]': "",
+        'groups.billing.where = "json.a == 1"': "skips",
+        'groups.billing.start = "latest"': "skips",
+        'routes.big.where = "json.a == 1"': "skips",
+        'routes.big.topics = ["orders", "j*"]': "that jobs already has",
+        'routes.new = {topics = "jobs", to = "orders.big"}': "that jobs already has",
+        'routes.new = {topics = "jobs", to = "orders.big", start = "earliest"}': "",
+        """schemas.orders.document = '{"type": "object"}'""": "deploy consumers before",
+    }.items():
+        (change,) = await planned(bus, text)
+        assert bool(change.warnings) == bool(warning), text
+        assert warning in " ".join(change.warnings)
+
+
+async def test_a_change_waits_for_the_changes_that_it_depends_on(bus):
+    text = """
+        schemas.jobs.document = '{"type": "object"}'
+        schedules.nightly.value = "{}"
+        routes.first = {topics = "a", to = "b"}
+        routes.second = {topics = "b", to = "c"}
+        topics = {a = {}, b = {}, c = {}}"""
+    order = [change.keys[1] for change in await apply(bus, text)]
+    assert order == ["a", "b", "c", "second", "first", "nightly", "jobs"]
+
+
+async def test_a_plan_is_refused_once_its_warnings_may_be_out_of_date(bus):
+    changes = await planned(bus, 'topics.orders.retention = "60d"')
+    await bus.change_topic("orders", retention_ms=0)
+    with pytest.raises(FailedPreconditionError, match="in the meantime"):
+        await plan.make(bus, changes, print)
+    assert (await bus.topic("orders")).retention_ms == 0
+
+
+class Interrupted:
+    """Loses the answer to a client's n-th write."""
+
+    def __init__(self, bus, writes):
+        self._bus, self._left = bus, writes
+
+    def __getattr__(self, name):
+        async def call(*arguments, **options):
+            index = (await self._bus.status()).applied_index
+            result = await getattr(self._bus, name)(*arguments, **options)
+            self._left -= (await self._bus.status()).applied_index != index
+            if not self._left:
+                raise UnavailableError("interrupted")
+            return result
+
+        return call
+
+
+@pytest.mark.slow
+async def test_a_run_that_is_interrupted_at_any_step_can_be_repeated():
+    text = EXAMPLE.replace("cron =", "paused = true\ncron =") + 'consume = ["a", "b"]'
+    results = set()
+    for writes in itertools.count(1):
+        async with empty_cluster() as bus:
+            await bus.create_topic("orders", partitions=6)
+            try:
+                await apply(Interrupted(bus, writes), text)
+            except UnavailableError:
+                await apply(bus, text)
+                results.add((await exported(bus))[0])
+            else:
+                assert results == {(await exported(bus))[0]}
+                break
+    assert writes == 14
+
+
+async def test_the_file_sets_up_a_test_bus_where_a_handler_wins_for_its_own_options(tmp_path):
+    text = EXAMPLE.replace("attempts", 'ack_timeout = "1m"\nattempts')
+    (tmp_path / "big.yaml").write_text("type: object")
+    more = '[schemas."orders.big"]\nfile = "big.yaml"\n[topics.old]\narchive_after = "1d"'
+    (tmp_path / "bus.toml").write_text(text + more)
+    client = holdfast.connect("127.0.0.1:1")
+
+    @client.subscriber("orders", group="billing", ordering="key", ack_timeout=10)
+    async def bill(record: holdfast.Record) -> None:
+        raise RuntimeError
+
+    async with TestBus(client, setup=tmp_path / "bus.toml") as test:
+        await test.publish("orders", {"cents": 10_000})
+        await test.advance(60)
+        assert test.attempts("billing") == [1, 2, 3, 4, 5]
+        assert len(test.records("orders.big")) == len(test.dead_letters("orders.dead")) == 1
+        assert (await test.schema("orders.big")).document == {"type": "object"}
+        (change,) = await planned(client, text)
+        assert change.before == change.after | {"ack_timeout": "10s"}
