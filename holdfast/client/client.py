@@ -31,7 +31,6 @@ from holdfast.client.calls.resolving import ResolvingCalls
 from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
-from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.calls.topics import TopicCalls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
@@ -396,10 +395,6 @@ class Client(
     @property
     def _connected(self) -> Connection:
         return self._open_session().connection
-
-    @property
-    def _administrator(self) -> Admin:
-        return self._open_session().admin
 
     def _forget(self, topic: str) -> None:
         """What was known of a topic holds no longer."""

@@ -9,7 +9,6 @@ import threading
 from asyncio import _get_running_loop  # without an exception where there is none
 from collections.abc import Awaitable, Sequence
 
-from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.health import ClientHealth
@@ -34,7 +33,6 @@ class Session:
         self.connection = connection
         self.producers = Producers(connection, options)
         self.keyed = self.producers.keyed
-        self.admin = Admin(connection)
         self.subscriptions: set[Subscription | Membership] = set()
         exit_guard().sweep()
         self._thread = threading.get_ident()

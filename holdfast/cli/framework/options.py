@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 from contextvars import ContextVar
 from enum import StrEnum
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.framework.times import parse_seconds, parsing
 from holdfast.common.local_addresses import LOCAL
 from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.topics import TOPIC_SETTINGS
 from holdfast.text import places, sizes
 
 if TYPE_CHECKING:
@@ -24,14 +25,6 @@ _NOT_GIVEN = ""
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 
 
-class Rank(StrEnum):
-    """The words of ``holdfast.common.priorities``."""
-
-    CRITICAL = "critical"
-    NORMAL = "normal"
-    BULK = "bulk"
-
-
 class PartitionBy(StrEnum):
     """Says where `holdfast import` takes a record's partition from."""
 
@@ -40,12 +33,8 @@ class PartitionBy(StrEnum):
 
 
 PriorityOption = Annotated[
-    Rank | None,
-    typer.Option(
-        "--priority",
-        help="An overloaded broker refuses bulk records first and critical records last.",
-        show_default=False,
-    ),
+    Literal["critical", "normal", "bulk"] | None,
+    typer.Option("--priority", help=TOPIC_SETTINGS["priority"].help),
 ]
 Attempts = Annotated[
     int | None,
@@ -118,10 +107,8 @@ def record_place(text: str, argument: str) -> places.Place:
     Raises:
         typer.BadParameter: the text is not a place.
     """
-    try:
+    with parsing(argument):
         return places.parse_place(text)
-    except ValueError as error:
-        raise typer.BadParameter(f"{error}.", param_hint=f"'{argument}'") from None
 
 
 def parse_size(text: str, option: str) -> int:
@@ -130,7 +117,5 @@ def parse_size(text: str, option: str) -> int:
     Raises:
         typer.BadParameter: not of that form.
     """
-    try:
+    with parsing(option):
         return sizes.parse_size(text)
-    except ValueError as error:
-        raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None

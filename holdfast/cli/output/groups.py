@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from datetime import datetime
 from operator import attrgetter
 from typing import Any
@@ -46,18 +47,7 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
             for member in group.members
         ]
     if group.partitions:
-        found["partitions"] = [
-            {
-                "topic": part.topic,
-                "partition": part.partition,
-                "floor": part.floor,
-                "settled_above": part.settled_above,
-                "retrying": part.retrying,
-                "owner": part.owner or None,
-                "fence": part.fence,
-            }
-            for part in group.partitions
-        ]
+        found["partitions"] = [asdict(part) | {"owner": part.owner or None} for part in group.partitions]
     return found
 
 

@@ -182,19 +182,14 @@ class BlockingCalls:
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
 
+        The settings are those of ``create_topic``.
+
         Args:
-            max_record_bytes: the maximum size of a record. 0 means the broker's default.
-            retention_ms: milliseconds after which records are trimmed. 0 means never.
-            retention_bytes: the size to which each partition is trimmed. 0 means no limit.
-            idempotency_ttl_ms: how long the topic remembers new idempotency keys. From feature level 6 on,
-                earlier keys also expire once a shorter time has passed. With 0, the topic refuses keys.
-            backlog: the backlog limits of all groups. An empty list removes all limits.
-            priority: as in ``create_topic``. Brokers apply it at once, but open clients keep using the buffer
-                of the old priority.
-            compact_after_ms: as ``create_topic``; 0 turns compaction off.
-            tombstone_ttl_ms: as ``create_topic``.
-            archive_after_ms: as ``create_topic``. With 0, no further records move, and archived records stay
-                readable.
+            idempotency_ttl_ms: applies to new keys. From feature level 6 on, earlier keys also expire once a
+                shorter time has passed.
+            backlog: replaces the limits of all groups. An empty list removes all limits.
+            priority: brokers apply it at once, but open clients keep using the buffer of the old priority.
+            archive_after_ms: with 0, no further records move, and archived records stay readable.
 
         Raises:
             UnknownTopicError: the topic does not exist.
@@ -368,7 +363,7 @@ class BlockingCalls:
         Args:
             name: 1 to 249 characters of ``[A-Za-z0-9._-]``.
             partitions: the number of partitions, up to 1,024. 0 means the broker's default.
-            max_record_bytes: the maximum size of a record. 0 means the broker's default.
+            max_record_bytes: the maximum size of a record with key and headers. 0 means the broker's default.
             retention_ms: keep records this long, by append time. 0 means forever.
             retention_bytes: the size to which each partition is trimmed. 0 means no limit.
             idempotency_ttl_ms: how long the topic remembers idempotency keys, from one second to seven days.

@@ -2,24 +2,47 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import secrets
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+import grpc
+from google.protobuf.field_mask_pb2 import FieldMask
 from typing_extensions import deprecated
 
-from holdfast.client.calls.topic_requests import Admin, to_topic_info
+from holdfast.client.calls.base import Calls
+from holdfast.client.calls.topic_requests import to_cluster_info, to_digests, to_topic_info
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.inputs import to_whole
-from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_ms
+from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_ms, to_seconds
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
-from holdfast.client.options import ClientOptions
-from holdfast.errors import HoldfastError, InvalidArgumentError
+from holdfast.client.transport.connection import Tries
+from holdfast.client.transport.endpoint import (
+    COMPACT_TOPIC,
+    CREATE_TOPIC,
+    DELETE_TOPIC,
+    GET_DIGEST,
+    GET_STATUS,
+    GET_TOPIC,
+    LIST_TOPICS,
+    UPDATE_TOPIC,
+    Endpoint,
+)
+from holdfast.client.transport.feature_level import check_topic_level
+from holdfast.errors import (
+    DeadlineExceededError,
+    HoldfastError,
+    InvalidArgumentError,
+    TopicExistsError,
+    UnknownTopicError,
+)
 from holdfast.settings import units
 from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.settings.wire import write_setting
-from holdfast.v1 import topics_pb2
+from holdfast.v1 import cluster_pb2, topics_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -29,14 +52,8 @@ _RESET_IF_ABSENT = [
 ]
 
 
-class TopicCalls:
+class TopicCalls(Calls):
     """The part of ``Client`` that is about topics and the cluster."""
-
-    options: ClientOptions
-
-    @property
-    def _administrator(self) -> Admin:
-        raise NotImplementedError
 
     def _forget(self, topic: str) -> None:
         raise NotImplementedError
@@ -63,7 +80,7 @@ class TopicCalls:
         Args:
             name: 1 to 249 characters of ``[A-Za-z0-9._-]``.
             partitions: the number of partitions, up to 1,024. 0 means the broker's default.
-            max_record_bytes: the maximum size of a record. 0 means the broker's default.
+            max_record_bytes: the maximum size of a record with key and headers. 0 means the broker's default.
             retention_ms: keep records this long, by append time. 0 means forever.
             retention_bytes: the size to which each partition is trimmed. 0 means no limit.
             idempotency_ttl_ms: how long the topic remembers idempotency keys, from one second to seven days.
@@ -85,8 +102,23 @@ class TopicCalls:
             InvalidArgumentError: name, partitions or limits are invalid.
         """
         limits = new_topic_limits(**_named(locals()))
-        number = to_whole(partitions, "partitions")
-        created = await self._administrator.create_topic(name, number, limits, if_not_exists, timeout)
+        await check_topic_level(self._connected, limits, timeout)
+        tries = Tries()
+        request = topics_pb2.CreateTopicRequest(
+            name=name,
+            partitions=to_whole(partitions, "partitions"),
+            limits=limits,
+            if_not_exists=if_not_exists,
+        )
+        try:
+            created = to_topic_info(await self._connected.call(CREATE_TOPIC, request, timeout, tries))
+        except TopicExistsError:
+            if not tries.uncertain:
+                raise
+            # An earlier try of ours may have made it; if so, it looks as we asked.
+            created = await self.topic(name, timeout=timeout)
+            if partitions and created.partitions != partitions:
+                raise
         self._forget(name)
         if if_not_exists:
             warn_of_kept_settings(created, limits)
@@ -98,7 +130,9 @@ class TopicCalls:
         Raises:
             UnknownTopicError: the topic does not exist.
         """
-        return await self._administrator.topic(name, timeout)
+        return to_topic_info(
+            await self._connected.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
+        )
 
     async def topics(self, *, timeout: Duration | None = None) -> list[TopicInfo]:
         """List all topics.
@@ -106,7 +140,8 @@ class TopicCalls:
         Raises:
             HoldfastError: no broker answered in time.
         """
-        return await self._administrator.topics(timeout)
+        answer = await self._connected.call(LIST_TOPICS, topics_pb2.ListTopicsRequest(), timeout)
+        return [to_topic_info(topic) for topic in answer.topics]
 
     async def change_topic(
         self,
@@ -125,26 +160,26 @@ class TopicCalls:
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
 
+        The settings are those of ``create_topic``.
+
         Args:
-            max_record_bytes: the maximum size of a record. 0 means the broker's default.
-            retention_ms: milliseconds after which records are trimmed. 0 means never.
-            retention_bytes: the size to which each partition is trimmed. 0 means no limit.
-            idempotency_ttl_ms: how long the topic remembers new idempotency keys. From feature level 6 on,
-                earlier keys also expire once a shorter time has passed. With 0, the topic refuses keys.
-            backlog: the backlog limits of all groups. An empty list removes all limits.
-            priority: as in ``create_topic``. Brokers apply it at once, but open clients keep using the buffer
-                of the old priority.
-            compact_after_ms: as ``create_topic``; 0 turns compaction off.
-            tombstone_ttl_ms: as ``create_topic``.
-            archive_after_ms: as ``create_topic``. With 0, no further records move, and archived records stay
-                readable.
+            idempotency_ttl_ms: applies to new keys. From feature level 6 on, earlier keys also expire once a
+                shorter time has passed.
+            backlog: replaces the limits of all groups. An empty list removes all limits.
+            priority: brokers apply it at once, but open clients keep using the buffer of the old priority.
+            archive_after_ms: with 0, no further records move, and archived records stay readable.
 
         Raises:
             UnknownTopicError: the topic does not exist.
             InvalidArgumentError: a value exceeds a limit of the cluster.
         """
         limits, unnamed = _changes(_named(locals()))
-        updated = await self._administrator.change_topic(name, limits, unnamed, timeout)
+        await check_topic_level(self._connected, limits, timeout)
+        request = topics_pb2.UpdateTopicRequest(name=name, limits=limits, unchanged=unnamed)
+        # Below feature level 4 brokers replace all limits, so the present values are sent along.
+        present = await self._connected.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
+        FieldMask(paths=unnamed).MergeMessage(present.limits, request.limits, replace_repeated_field=True)
+        updated = to_topic_info(await self._connected.call(UPDATE_TOPIC, request, timeout))
         self._forget(name)
         return updated
 
@@ -174,8 +209,10 @@ class TopicCalls:
             InvalidArgumentError: a value exceeds a limit of the cluster.
         """
         limits, unnamed = _changes(_named(locals()))
-        before = await self._administrator.topic(name, timeout)
-        updated = await self._administrator.update_topic(name, limits, timeout)
+        before = await self.topic(name, timeout=timeout)
+        await check_topic_level(self._connected, limits, timeout)
+        request = topics_pb2.UpdateTopicRequest(name=name, limits=limits)
+        updated = to_topic_info(await self._connected.call(UPDATE_TOPIC, request, timeout))
         self._forget(name)
         cleared = [
             f"{setting}={getattr(before, setting)!r}"
@@ -212,7 +249,24 @@ class TopicCalls:
             FailedPreconditionError: the topic is not compacted.
             DeadlineExceededError: the timeout has passed; the pass continues on the brokers.
         """
-        return await self._administrator.compact_topic(name, on_progress, timeout)
+        loop = asyncio.get_running_loop()
+        deadline = None if timeout is None else loop.time() + to_seconds(timeout, 0.0)
+        request = topics_pb2.CompactTopicRequest(name=name, pass_id=secrets.token_bytes(16))
+        by_term: dict[int, topics_pb2.CompactTopicResponse] = {}
+        while True:
+            left = None if deadline is None else deadline - loop.time()
+            if left is not None and left <= 0:
+                raise DeadlineExceededError(
+                    f"the compaction of topic {name!r} is still running on the brokers"
+                )
+            answer = await self._connected.call(COMPACT_TOPIC, request, left)
+            by_term[answer.term] = answer
+            removed = sum(each.removed_records for each in by_term.values())
+            if on_progress is not None:
+                keyless = sum(each.keyless_records for each in by_term.values())
+                on_progress(CompactionProgress(removed, keyless, answer.offsets_done, answer.offsets_total))
+            if answer.done:
+                return removed
 
     async def delete_topic(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a topic, its records, and the offsets groups hold in it.
@@ -220,7 +274,13 @@ class TopicCalls:
         Raises:
             UnknownTopicError: the topic does not exist.
         """
-        await self._administrator.delete_topic(name, timeout)
+        tries = Tries()
+        request = topics_pb2.DeleteTopicRequest(name=name)
+        try:
+            await self._connected.call(DELETE_TOPIC, request, timeout, tries)
+        except UnknownTopicError:
+            if not tries.uncertain:
+                raise  # else an earlier try has done it
         self._forget(name)
 
     async def status(self, *, timeout: Duration | None = None) -> ClusterInfo:
@@ -229,11 +289,15 @@ class TopicCalls:
         Raises:
             HoldfastError: no broker answered in time.
         """
-        return await self._administrator.status(timeout)
+        return to_cluster_info(
+            await self._connected.call(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
+        )
 
     async def statuses(self, *, timeout: Duration = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
         """Return each known broker's view by address, or its error if it did not answer."""
-        return await self._administrator.statuses(seconds_of(timeout, "timeout"))
+        seconds, endpoints = seconds_of(timeout, "timeout"), self._connected.endpoints
+        answers = await asyncio.gather(*[_ask(endpoint, seconds) for endpoint in endpoints])
+        return {endpoint.address: answer for endpoint, answer in zip(endpoints, answers, strict=True)}
 
     async def digest(
         self, topic: str = "", *, min_applied_index: int = 0, timeout: Duration | None = None
@@ -248,7 +312,15 @@ class TopicCalls:
             UnknownTopicError: no such topic.
             DeadlineExceededError: the index was not reached in time.
         """
-        return await self._administrator.digest(topic, min_applied_index, timeout)
+        request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=min_applied_index)
+        return to_digests(await self._connected.call(GET_DIGEST, request, timeout))
+
+
+async def _ask(endpoint: Endpoint, timeout: float) -> ClusterInfo | HoldfastError:
+    try:
+        return to_cluster_info(await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout))
+    except grpc.aio.AioRpcError as failure:
+        return await endpoint.explain(failure)
 
 
 def new_topic_limits(**settings: Any) -> topics_pb2.TopicLimits:

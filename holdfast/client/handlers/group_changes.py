@@ -31,7 +31,7 @@ class Difference(NamedTuple):
 def unsafe_change(group: str, has: GroupDefinition, wanted: GroupDefinition) -> tuple[Difference, str] | None:
     """Return a difference that no worker may apply by itself, with the reason and the command to run."""
     old, new = from_definition(has), from_definition(wanted)
-    for option in ("semantics", "ordering"):
+    for option in (name for name, setting in GROUP_SETTINGS.items() if setting.fixed):
         if getattr(old, option) != getattr(new, option):
             return Difference(option, getattr(old, option), getattr(new, option)), (
                 "that is fixed for the life of a group. Give the handler a new group, or stop all workers "

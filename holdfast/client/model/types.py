@@ -446,20 +446,11 @@ class PartitionInfo:
 
 @dataclass(frozen=True, slots=True)
 class TopicInfo:
-    """A topic. Limits of 0 mean the broker's default or no limit.
+    """Describes a topic. ``Client.create_topic`` explains the settings, and what 0 means for each.
 
     Attributes:
-        max_record_bytes: the maximum size of a record's key, value and headers together.
-        retention_ms: records older than this, by append time, are trimmed.
-        retention_bytes: a larger partition is trimmed from its start.
         partition_info: empty right after creation and update.
-        idempotency_ttl_ms: how long the topic remembers idempotency keys. With 0, the topic refuses them.
-        backlog: how far groups may fall behind before producers are slowed down.
         backlogs: how much of each backlog limit is used. Only ``Client.topic`` fills it.
-        priority: of its records under load: `critical`, `normal` or `bulk`.
-        compact_after_ms: a record is removed once a later one of its key is this old. 0 means never.
-        tombstone_ttl_ms: how long a tombstone stays after the older records of its key were removed.
-        archive_after_ms: records of this age move to the archive. 0 means never.
     """
 
     name: str
