@@ -10,6 +10,7 @@ import pytest
 import holdfast
 from holdfast.client.transport import shared_requests
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.errors import DeadlineExceededError, OutcomeUnknownError, SchemaError, UnknownTopicError
 from holdfast.rpc.services.common.intake import Intake
 from holdfast.rpc.services.publish.transact import MAX_SHARED
@@ -181,6 +182,27 @@ async def test_a_call_begins_after_the_previous_commit_which_takes_one_entry(run
     await bus.run()
     assert results == list(range(20))
     assert indexes[-1] - indexes[1] == 18
+
+
+async def test_concurrent_calls_of_a_handler_share_requests_and_store_no_floors(running, sent, monkeypatch):
+    _, _, bus = running
+    await bus.create_topic("in", partitions=3)
+    values = [b"%d" % n for n in range(100)]
+    await bus.publish_many("in", values, values)
+    floors, handled = [], set()
+    monkeypatch.setattr(Settling, "floor", lambda *arguments: floors.append(arguments))
+
+    @bus.subscriber("in", group="g", semantics="exactly_once", ordering="key", concurrency=16)
+    async def handle(record: holdfast.Record, tx: holdfast.Transaction) -> None:
+        tx.publish("out", record.value)
+        handled.add(record.value)
+        if len(handled) == len(values):
+            bus.stop()
+
+    await bus.run()
+    assert sorted(await stored(bus)) == sorted(values)
+    assert max(sizes(sent)) > 1
+    assert floors == []
 
 
 @pytest.mark.slow
