@@ -1,9 +1,8 @@
-"""Processes that fork while they have clients: gunicorn with ``--preload``, multiprocessing, process pools.
+"""Keeps clients working in processes that fork, such as gunicorn with ``--preload`` and process pools.
 
-gRPC works with threads, and a fork has only the one that forked. So a process gets rid of gRPC before it
-forks where it can: closed clients keep nothing of it, and clients with a thread of their own (`connect_sync`)
-disconnect for a moment. Where a client of an event loop is open gRPC stays; a fork of that process may do
-anything but open a client, which is told why.
+gRPC needs its threads, but a child has only the thread that forked. So gRPC is shut down before a fork where
+possible: closed clients hold no gRPC objects, and clients of `connect_sync` disconnect briefly. An open
+asynchronous client keeps gRPC running. The child then gets an error if it opens a client.
 """
 
 from __future__ import annotations
@@ -25,28 +24,28 @@ logger = logging.getLogger("holdfast.client.forking")
 
 #: Names of gRPC's own threads.
 _THREADS = frozenset(("event_engine", "lifeguard", "grpc_global_tim", "grpc_shutdown"))
-#: For what a client that disconnects is at. Longer is no use: the process would seem to hang.
+#: A fork waits this long for a client to disconnect. With a longer wait, the process would seem to hang.
 _DISCONNECT_SECONDS = 1.0
-#: Of a connection while the process forks.
+#: A connection that needs a new channel waits at most this long for a fork to finish.
 _FORK_SECONDS = 10.0
 
 
 class Threaded(Protocol):
-    """Has its event loop on a thread of its own."""
+    """Describes a client whose event loop runs in its own thread."""
 
     @property
     def loop(self) -> Any:
         """The event loop."""
 
     def disconnect(self, seconds: float) -> None:
-        """Let go of gRPC until the next call; give up after so many seconds."""
+        """Close the gRPC channels until the next call, waiting at most ``seconds``."""
 
     def renew(self) -> None:
-        """This is a fork, without the thread and the records that wait. Open again at the next call."""
+        """Drop the parent's thread and unsent records in a child. The next call reconnects."""
 
 
 class Connected(Protocol):
-    """Has channels."""
+    """Describes a connection that owns gRPC channels."""
 
     @property
     def loop(self) -> Any:
@@ -54,15 +53,15 @@ class Connected(Protocol):
 
 
 class Forks:
-    """What a process has to do before it forks, and its forks afterwards."""
+    """Shuts gRPC down before a fork, and resets the clients in the child."""
 
     def __init__(self) -> None:
         self._connections: WeakSet[Connected] = WeakSet()
         self._clients: WeakSet[Threaded] = WeakSet()
-        #: Not set while the process forks.
+        #: This event is cleared while the process forks.
         self._calm = threading.Event()
         self._calm.set()
-        #: gRPC is running; in a fork: it was, and cannot be used.
+        #: gRPC was running at the fork, so the child cannot use it.
         self._running = False
         self._is_fork = False
         #: Another library uses gRPC, too.
@@ -71,7 +70,7 @@ class Forks:
 
     @property
     def under_way(self) -> bool:
-        """The process is forking: no channel may be made."""
+        """Tell whether the process is forking, in which case no channel may be opened."""
         return not self._calm.is_set()
 
     def wait(self) -> None:
@@ -79,7 +78,7 @@ class Forks:
         self._calm.wait(_FORK_SECONDS)
 
     def add(self, connection: Connected) -> None:
-        """It is about to be opened.
+        """Register a connection that is about to be opened.
 
         Raises:
             FailedPreconditionError: gRPC does not work in this process.
@@ -94,15 +93,15 @@ class Forks:
         self._connections.add(connection)
 
     def discard(self, connection: Connected) -> None:
-        """It is closed."""
+        """Forget a closed connection."""
         self._connections.discard(connection)
 
     def add_client(self, client: Threaded) -> None:
-        """It has a thread."""
+        """Register a client that has its own thread."""
         self._clients.add(client)
 
     def before(self) -> None:
-        """The process is about to fork."""
+        """Shut gRPC down before a fork, unless an asynchronous client is open."""
         self._calm.clear()
         if (self._is_fork and self._running) or not _runs():
             return
@@ -112,7 +111,7 @@ class Forks:
             for client in clients:
                 client.disconnect(_DISCONNECT_SECONDS)
             if poller.is_running():
-                gc.collect()  # a closed client may live on in a cycle of references
+                gc.collect()  # A reference cycle may keep a closed client alive.
             # If another library keeps gRPC's threads running, later forks wait only for the poller.
             busy = poller.is_running if self._shared else _runs
             deadline = time.monotonic() + _DISCONNECT_SECONDS
@@ -128,16 +127,16 @@ class Forks:
             )
 
     def after_in_parent(self) -> None:
-        """It has forked."""
+        """Allow new channels in the parent after a fork."""
         if not self._is_fork:
             self._running = False
         self._calm.set()
 
     def after_in_child(self) -> None:
-        """This is the new process."""
+        """Reset the inherited clients in the child."""
         clients = list(self._clients)
-        # Objects of the parent's are never freed here: neither gRPC nor event loops would survive it, and the
-        # parent shares the files that they would close.
+        # The child never frees the parent's objects. Freeing them would break gRPC and the event loops, and
+        # close files that the parent shares.
         self._kept += [clients, list(self._connections)]
         for connection in list(self._connections):
             for task in asyncio.all_tasks(connection.loop):
@@ -154,14 +153,14 @@ class Forks:
 
 
 def _runs() -> bool:
-    """Whether gRPC has threads: its own end some milliseconds after the last channel.
+    """Tell whether gRPC has threads, which end some milliseconds after the last channel closes.
 
-    Only Linux tells of them.
+    The threads of gRPC's core can be detected only on Linux.
     """
     if poller.is_running():
         return True
     try:
-        for number in os.listdir("/proc/self/task"):  # one may have ended meanwhile
+        for number in os.listdir("/proc/self/task"):  # A thread may end after it is listed.
             with contextlib.suppress(OSError), open(f"/proc/self/task/{number}/comm") as name:
                 if name.read().rstrip() in _THREADS:
                     return True

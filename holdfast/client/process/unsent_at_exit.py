@@ -1,6 +1,6 @@
-"""Records that still wait when a program ends, or an event loop, and nobody has closed the client.
+"""Handles unsent records when a program or an event loop ends with its client still open.
 
-Each is delivered within a few seconds, or counted on standard error: nothing is lost in silence.
+Each record is sent within a few seconds or counted on standard error, so that none is lost silently.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import sys
 import time
 from typing import Protocol
 
-#: A program that leaves its client by an exception, or ends without closing it, waits no longer for brokers.
+#: A program waits at most this long for brokers if it leaves its client by an exception, or never closes it.
 LAST_SECONDS = 5.0
 
 
@@ -22,21 +22,21 @@ class Publisher(Protocol):
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Delivers them."""
+        """Return the event loop that sends the records."""
 
     @property
     def waiting(self) -> int:
-        """Records that are not acknowledged."""
+        """Return the number of unacknowledged records."""
 
 
 class Client(Protocol):
-    """Can still deliver when the program ends: its loop has a thread of its own."""
+    """Describes a client that can still send at exit, because its loop has its own thread."""
 
     def finish(self, seconds: float) -> str:
-        """Deliver what waits, for at most so long; what went wrong, or nothing."""
+        """Flush for at most ``seconds``, and return an error message or an empty string."""
 
     def abandon(self) -> None:
-        """End at once."""
+        """Stop the client without flushing."""
 
 
 class ExitGuard:
@@ -91,7 +91,7 @@ class ExitGuard:
         self._armed = True
         if multiprocessing.process.parent_process() is None:
             atexit.register(self.finish)
-        else:  # which ends without the functions of atexit
+        else:  # A child of multiprocessing exits without running the functions of atexit.
             from multiprocessing.util import Finalize  # noqa: PLC0415  (only there)
 
             Finalize(None, self.finish, exitpriority=1)
@@ -115,7 +115,7 @@ def exit_guard() -> ExitGuard:
 
 def _after_fork() -> None:
     global _own  # noqa: PLW0603  (the parent's records are the parent's)
-    _inherited.append(_own)  # never freed: gRPC's objects cannot be, here
+    _inherited.append(_own)  # The guard is kept, because a child must not free gRPC's objects.
     _own = ExitGuard()
 
 

@@ -81,7 +81,7 @@ class Lanes:
         return self.all[parse_priority(priority)]
 
     def because(self, topic: str, buffer: Buffer) -> str:
-        """Word the last failure for a late record, which may have left ``buffer`` for its topic's lane."""
+        """Describe the last failure for a timeout's message. The record may have changed its lane."""
         failure = buffer.last_failure or self.of(topic).buffer.last_failure
         return f"; the last attempt failed: {failure}" if failure else ""
 
@@ -92,7 +92,7 @@ class Lanes:
         return found
 
     def assign(self, topic: str, priority: int) -> None:
-        """Move a critical or bulk topic to its lane, for good: no record may pass those in flight."""
+        """Move a critical or bulk topic to its lane for good, unless records in flight could be overtaken."""
         if priority not in _OWN_LANE or topic in self._by_topic or any(has(topic) for has in self.in_flight):
             return
         lane = self._by_topic[topic] = self.all[priority]

@@ -1,4 +1,4 @@
-"""For how long topics send nothing, because a broker has asked for it. No I/O, no clock of its own."""
+"""Tracks the pauses in publishing that brokers have asked for. No I/O, no clock of its own."""
 
 from __future__ import annotations
 
@@ -7,40 +7,40 @@ from collections.abc import Callable
 from holdfast.client.transport.backoff import longest_wait
 from holdfast.errors import OverloadedError
 
-#: A topic that is refused several times in a row is tried less and less often, whatever the hint: each
-#: refusal also ends the stream for the requests behind it. Seconds.
+#: After repeated refusals, a topic's pause grows between these seconds even if the broker asks for less,
+#: because each refusal also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
 #: A longer hint counts as a refusal for callers that chose to fail at once: their quota is overdrawn.
 _LONG_HINT_MS = 1_000
-#: Timers of event loops may fire so much early, in seconds.
+#: An event loop's timer may fire this many seconds early.
 _EARLY = 0.002
 
 
 class Pauses:
-    """What brokers have asked a producer for.
+    """Tracks the pauses and refusals of each topic.
 
     Args:
-        now: seconds of any clock.
-        jitter: 0 to 1; producers that are refused together do not come back together.
+        now: returns the time in seconds.
+        jitter: returns a number from 0 to 1, so that refused producers do not all retry together.
     """
 
     def __init__(self, now: Callable[[], float], jitter: Callable[[], float]) -> None:
         self._now = now
         self._jitter = jitter
-        #: By topic; an empty name stands for all.
+        #: The end of each topic's pause. The empty name stands for all topics.
         self._until: dict[str, float] = {}
         self._refusals: dict[str, tuple[float, OverloadedError]] = {}
         #: How often in a row a topic was refused.
         self.rows: dict[str, int] = {}
         #: Topics whose last answer from a broker was a refusal, or asked for a pause.
         self.throttled: set[str] = set()
-        #: How many refusals there were, and the seconds that all pauses together were to last.
+        #: The number of refusals, and the total seconds of all pauses.
         self.refused_count = 0
         self.seconds = 0.0
 
     def hint(self, topic: str, pause_ms: int) -> float:
-        """The broker is near a bound: nothing more of the topic leaves for so long; seconds."""
+        """Pause a topic because the broker is near a limit, and return the seconds to wait."""
         wait = self._pause(topic, longest_wait(pause_ms))
         if pause_ms > _LONG_HINT_MS:
             asked = f"the broker has asked for a pause of {pause_ms} ms in publishes to topic {topic}"
@@ -48,7 +48,7 @@ class Pauses:
         return wait
 
     def refused(self, error: OverloadedError) -> float:
-        """The broker has refused records of a topic, or of all; the seconds until it may be asked again."""
+        """Pause the refused topic, or all topics, and return the seconds to wait."""
         self.refused_count += 1
         topic = scope(error)
         wait = longest_wait(error.retry_after_ms)
@@ -66,12 +66,12 @@ class Pauses:
         self._refusals[topic] = (self._until[topic], error)
 
     def served(self, topic: str) -> None:
-        """The broker has taken records of the topic."""
+        """Note that the broker has accepted records of the topic."""
         self.rows.pop(topic, None)
         self.throttled.discard(topic)
 
     def left(self, topic: str) -> float:
-        """Seconds until records of the topic may leave; 0: they may now."""
+        """Return the seconds until the topic's records may be sent, or 0 if it is not paused."""
         if not self._until:
             return 0.0
         now = self._now()
@@ -81,7 +81,7 @@ class Pauses:
         return max(self._until.get(topic, now), self._until.get("", now)) - now
 
     def refusal(self, topic: str) -> OverloadedError | None:
-        """Why records of the topic would be refused now, with the time that is left."""
+        """Return the refusal that still applies to a topic, with the remaining wait, or None."""
         if not self._refusals or not self.left(topic):
             return None
         now = self._now()
@@ -103,5 +103,5 @@ class Pauses:
 
 
 def scope(error: OverloadedError) -> str:
-    """The topic that a refusal is about; empty: the broker has no room for any."""
+    """Return the topic that a refusal concerns, or an empty string if it concerns all topics."""
     return error.metadata.get("topic", "")

@@ -1,4 +1,4 @@
-"""Drives the batcher: one publish stream to the leader, repeated elsewhere when it fails."""
+"""Sends the batcher's requests over one stream to the leader, and reconnects when the stream fails."""
 
 from __future__ import annotations
 
@@ -47,15 +47,15 @@ from holdfast.errors import (
 from holdfast.records import Headers
 from holdfast.v1 import bus_pb2
 
-#: How often deadlines are looked at while something waits.
+#: Deadlines are checked at this interval while records are unsettled.
 _TICK_SECONDS = 0.1
-#: Without an answer for this long, somebody else may have been elected.
+#: After this time without an answer, the producer checks for a new leader.
 _SILENCE_SECONDS = 0.4
-#: Longer than any broker takes to answer, well or not: something is stuck.
+#: No working broker takes this long to answer, so the stream is then replaced.
 _STUCK_SECONDS = 15.0
-#: After a refusal, how long the answers to the other requests under way are waited for.
+#: After a refusal, the producer waits this long for the answers to its other requests.
 _DRAIN_SECONDS = 0.25
-#: Before a new stream goes on with other topics than the refused one.
+#: After a topic is refused, the producer waits this long before it opens a stream for the other topics.
 _AGAIN_SECONDS = 0.005
 #: publish_many hands over this much at a time, so that others get their turn. With 1 MiB, records whose keys
 #: spread over 1,000 partitions travel in batches of 20 instead of 50, at half the speed.
@@ -116,7 +116,7 @@ class Producer:
         self._lookups: dict[str, asyncio.Task[None]] = {}
         self._lost: HoldfastError | None = None
         self._sending = False
-        #: Goes on with a stream after a refusal.
+        #: This timer resumes the stream after a refusal.
         self._pause: asyncio.TimerHandle | None = None
         self._outbox: deque[bytes] = deque()
         self._outbox_filled = asyncio.Event()
@@ -130,7 +130,7 @@ class Producer:
 
     @property
     def waiting(self) -> int:
-        """Records that are not acknowledged."""
+        """Return the number of unacknowledged records."""
         return sum(batch.count or len(batch.values) for batch in self._batcher.outstanding())
 
     # -- the public calls ----------------------------------------------------------
@@ -183,7 +183,7 @@ class Producer:
             key = b""
         elif type(key) is not bytes:
             key = to_key(key)
-        # Now, and not when it leaves: a replay from "now" must not meet records of before.
+        # The time is taken before batching, so that a replay from "now" finds no record published earlier.
         stamp = self._wall_us() if timestamp is None else to_us(timestamp)
         extra = self._spans.begin(topic)
         wait = self._timeout
@@ -258,13 +258,13 @@ class Producer:
         return await delivery.future
 
     def _step(self, values: Sequence[bytes], keys: Sequence[bytes] | None) -> int:
-        """How many of these records are handed over at a time."""
+        """Return how many of these records to give to the batcher at a time."""
         room = min(_CHUNK_BYTES, self._buffer.capacity)
         if keys is None:
             return self._batcher.whole_batches(values, room)
         count = len(values)
         size = sum(map(len, values)) + RECORD_OVERHEAD * count
-        # Even pieces: a small last one would make thin batches, and they may have to wait for others.
+        # The pieces are equal, because a small last piece would make small batches, which may have to wait.
         return -(-count // -(-size // room))
 
     async def flush(self) -> None:
@@ -299,13 +299,13 @@ class Producer:
         return known is not None and bool(known.partitions and (known.pending or known.in_flight))
 
     def forget(self, topic: str) -> None:
-        """What was known of a topic holds no longer: it was deleted or made anew."""
+        """Drop an idle topic's cached state, because the topic was deleted or created again."""
         known = self._batcher.topics.get(topic)
         if known is not None and known.partitions and not known.pending and not known.in_flight:
             self._batcher.drop(known)
 
     async def close(self) -> None:
-        """Send what waits, then stop; what cannot be sent fails with its own error or ``ClosedError``."""
+        """Flush and stop. A record that cannot be sent fails with its own error or ``ClosedError``."""
         if self._closed:
             return
         self._closed = True
@@ -320,7 +320,7 @@ class Producer:
             raise error
 
     async def abort(self, error: HoldfastError) -> None:
-        """Stop at once."""
+        """Stop at once, and fail all unsettled records with ``error``."""
         self._closed = True
         tasks = [*self._lookups.values()]
         if self._runner is not None:
@@ -337,7 +337,7 @@ class Producer:
         """Check that the producer takes records.
 
         Raises:
-            ClosedError: it has been closed.
+            ClosedError: the producer has been closed.
             OverloadedError: a broker has refused records of the topic, and the user chose not to wait.
         """
         if self._closed:
@@ -378,7 +378,7 @@ class Producer:
         self._pump(topic)
 
     def _pump(self, topic: TopicQueue) -> None:
-        """Send what may leave."""
+        """Queue the topic's ready batches for the stream."""
         batcher = self._batcher
         if self._sending and not self._pauses.left(topic.name):
             while batcher.ready(topic):
@@ -395,7 +395,7 @@ class Producer:
                     break
             if self._outbox:
                 self._outbox_filled.set()
-        # Whatever is left is looked at after the next answer.
+        # The remaining batches are checked after the next answer.
         topic.armed = bool(topic.pending)
 
     def _tick(self) -> None:
@@ -412,11 +412,11 @@ class Producer:
         if self._batcher.is_idle():
             self._batcher.rest()
             exit_guard().release(self)
-        else:  # also while it closes: without a broker, deadlines are what ends that
+        else:  # Ticks continue during close(), which only deadlines can end if no broker answers.
             self._ticker = self._loop.call_later(_TICK_SECONDS, self._tick)
 
     def _resume(self) -> None:
-        """A pause is over."""
+        """Send the pending batches after a pause."""
         for topic in list(self._batcher.topics.values()):
             if topic.pending:
                 topic.due = True
@@ -433,7 +433,7 @@ class Producer:
     # -- topics ------------------------------------------------------------------------
 
     async def _topic(self, name: str, deadline: float) -> TopicQueue:
-        """The topic's queue once its partitions are known."""
+        """Wait until a topic's partitions are known, and return its queue."""
         while True:
             topic = self._batcher.topic(name)
             if topic.partitions:
@@ -491,7 +491,7 @@ class Producer:
                 self._buffer.last_failure = error.message
                 if endpoint is not None:
                     self._connection.failed(endpoint, error)
-                # What a single request was refused with says nothing of the others.
+                # The refusal of one request does not apply to the other requests.
                 is_of_stream = not self._batcher.refused
                 self._batcher.on_break()
                 if is_of_stream and isinstance(error, UnauthenticatedError | PermissionDeniedError):
@@ -503,7 +503,7 @@ class Producer:
                     self._batcher.fail_all(error)
                     return
                 if isinstance(error, OverloadedError):
-                    # It leads still: the others need not be asked.
+                    # An overloaded broker is still the leader, so no search is needed.
                     await asyncio.sleep(max(_AGAIN_SECONDS, self._note_refusal(error.copy(), backoff)))
                 elif not isinstance(error, SchemaError):  # The valid records need not wait.
                     endpoint = None
@@ -528,11 +528,7 @@ class Producer:
         self._history_changes = changes
 
     def _note_refusal(self, error: OverloadedError, backoff: Backoff) -> float:
-        """Send nothing of what a broker has refused before the time that it has named.
-
-        Returns:
-            The seconds before anything else may leave.
-        """
+        """Pause the refused topic, or all topics, and return the seconds for which the stream must wait."""
         wait = self._pauses.refused(error)
         self._buffer.freed()  # Other topics may have capacity, now that this one counts as throttled.
         topic = scope(error)
@@ -540,7 +536,7 @@ class Producer:
             self._batcher.refuse(topic, error)
             self._buffer.freed()
         if topic:
-            # The others were refused only because they came behind it.
+            # Requests of other topics failed only because they followed the refused one.
             self._loop.call_later(wait, self._resume)
             return 0.0
         wait = max(wait, backoff.delay())
@@ -550,7 +546,7 @@ class Producer:
         return wait
 
     def _stopped(self, runner: asyncio.Task[None]) -> None:
-        """Nothing may wait for a runner that has failed through a fault of ours."""
+        """Fail all records if the runner has crashed, so that no caller waits forever."""
         if runner.cancelled() or (failure := runner.exception()) is None:
             return
         logger.error("the producer stopped unexpectedly", exc_info=failure)
@@ -559,11 +555,7 @@ class Producer:
         self._buffer.freed()
 
     async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
-        """Publish over one stream until it fails.
-
-        Raises:
-            HoldfastError: why it failed.
-        """
+        """Publish over one stream until it fails, and raise the cause as a ``HoldfastError``."""
         term = self._connection.term
         self._server = self._spans.server = endpoint.address
         call = endpoint.publish_stream()
@@ -636,7 +628,7 @@ class Producer:
                     self._pump(topic)
 
     async def _hear_refusals(self, call: _Stream) -> OverloadedError:
-        """A request was refused: hear the verdicts on the others under way.
+        """Read the answers to the other requests in flight after a refusal.
 
         Returns:
             The refusal, when the stream can be used again after a pause.
@@ -659,15 +651,15 @@ class Producer:
                     for result in response.results:
                         batcher.on_result(result)
         except TimeoutError:
-            pass  # what has no verdict by now is uncertain, and repeated as such
+            pass  # Unanswered requests count as uncertain, and are retried.
         except _STREAM_ERRORS:
-            pass  # the stream is given up anyway
+            pass  # The stream is abandoned anyway.
         if isinstance(error, OverloadedError) and first.may_resume and not batcher.requests:
             return error
         raise error
 
     def _pause_stream(self, error: OverloadedError, endpoint: Endpoint, backoff: Backoff) -> None:
-        """Go on with a stream when its broker may be asked again.
+        """Pause the stream after a refusal, and schedule its resumption.
 
         A new stream would cost a busy broker more than the publish that it refused.
         """
@@ -699,13 +691,13 @@ class Producer:
 
 
 def _heard(future: asyncio.Future[Any]) -> None:
-    """A failure that reaches the caller by another way is not one that nobody heard of."""
+    """Retrieve an exception that callers receive in another way, so that asyncio does not log it."""
     if not future.cancelled():
         future.exception()
 
 
 async def _stream_error(call: _Stream, failure: BaseException, endpoint: Endpoint) -> HoldfastError:
-    """Why a stream ended; writing to a dead one does not tell, its status does."""
+    """Return why a stream ended. A failed write does not give the cause, but the call's status does."""
     if isinstance(failure, grpc.aio.AioRpcError):
         return await endpoint.explain(failure, call)
     if call.done():

@@ -75,16 +75,16 @@ class Producers:
         await self._each(lambda producer: producer.abort(error))
 
     def forget(self, topic: str) -> None:
-        """What was known of a topic holds no longer."""
+        """Drop a topic's cached metadata in all producers."""
         self.lanes.topics.pop(topic, None)
         for producer in self._streams.values():
             producer.forget(topic)
 
     async def _each(self, work: Callable[[Producer], Awaitable[None]]) -> None:
-        """Have the default one done first: until it has looked up a topic, it holds records of the others.
+        """Run ``work`` on every producer, first on the default one, which may hold the others' records.
 
         Raises:
-            HoldfastError: the first failure; the others have ended by then.
+            HoldfastError: the first failure, after all producers have finished.
         """
         failed: BaseException | None = None
         try:

@@ -1,25 +1,24 @@
-"""What becomes of batches under way: answers, refusals, broken streams, deadlines. No I/O.
+"""Settles sent batches after answers, refusals, broken streams and timeouts. No I/O.
 
-Records are stored exactly once and in order, because of these rules (each has a test that fails without it,
-in ``tests/publishing/client/test_batcher_model.py``). A producer has a random id, and per
-partition an epoch and a sequence.
+The following rules store records exactly once and in order. Each has a test that fails without it, in
+``tests/publishing/client/test_batcher_model.py``. A producer has a random id, and an epoch and a sequence
+for each partition.
 
-1. Per partition, batches leave, are repeated and are settled in order, at most 8 under way: what a broker
-   remembers.
-2. A stream that fails in any way is given up. What was under way goes back to the front, and is repeated
-   under the same sequences. Answers that come after a refusal are still heard, because a verdict is worth
-   more than a guess.
-3. A batch is *uncertain* when a try of it ended without a verdict: it may be stored. It may then be repeated
-   under the same sequence only. When it is given up, so are the batches behind it that were under way too,
-   with ``OutcomeUnknownError``: under new sequences they could be stored twice.
-4. After a batch is given up, a new epoch numbers those behind it anew. Those before it keep theirs, and the
-   new epoch does not leave before the old one is done, for it would fence that.
-5. A refusal of a request with several batches says nothing of each: they go again one by one. A batch that
-   is too large is halved, under the same sequences, until the one record at fault stands alone.
-6. A broker that has forgotten the producer refuses the sequence: then a new epoch begins, unless the batch
+1. A partition's batches are sent, retried and settled in order. At most 8 are in flight, because a broker
+   remembers only that many.
+2. A stream is abandoned after any failure. Its batches return to the front of their queues, and are retried
+   with the same sequences. Answers after a refusal are still read, so that fewer outcomes are unknown.
+3. A batch is *uncertain* if an attempt ended with an unknown outcome. It may be stored, so a retry must use
+   the same sequence. If it fails for good, the batches that were in flight behind it fail with
+   ``OutcomeUnknownError``, because new sequences could store them twice.
+4. After a batch fails for good, the later batches get new sequences in a new epoch. They are sent only when
+   the earlier batches are settled, because the new epoch would fence those.
+5. The refusal of a request does not show which batch is at fault, so its batches are retried one by one. A
+   batch that is too large is halved, with the same sequences, until the oversized record is alone.
+6. A broker that has forgotten the producer refuses the sequence. A new epoch then begins, unless the batch
    is uncertain.
-7. A restored cluster refuses a sequence that its backup had not reached. That proves that it lacks the batch,
-   so a new epoch begins also for an uncertain one.
+7. A restored cluster refuses a sequence that its backup had not reached. This proves that the cluster lacks
+   the batch, so a new epoch begins even for an uncertain batch.
 8. Records that violate a schema are taken out of their batch, and a new epoch numbers the rest. The refusal
    proves that no earlier try is stored, and none can be while the schema stays the same. So uncertain batches
    get new sequences too, but only for that revision of the schema.
@@ -48,7 +47,7 @@ from holdfast.errors import (
 from holdfast.records import Compression
 from holdfast.v1 import bus_pb2
 
-#: Fresh starts of a batch whose sequence the broker does not expect.
+#: A batch whose sequence the broker refuses gets a new epoch at most this often.
 _MAX_RESTARTS = 3
 
 #: A batch may stay open this long for each partition of its topic that has something to send, but only for
@@ -60,12 +59,12 @@ OnSettled = Callable[[PublishBatch, HoldfastError | None], None]
 
 
 class Settlement:
-    """The batches of all topics, from the time they leave until they are settled.
+    """Tracks the batches of all topics from when they are sent until they are settled.
 
     Args:
-        compression: for batches that have to be cut.
-        on_lost: called with the error of records nobody waits for one by one.
-        on_settled: called with each batch and its error, if it has one; None: nobody measures them.
+        compression: used to encode the parts of a batch that is split.
+        on_lost: called with the error of failed records that no caller awaits.
+        on_settled: called with each batch and its error, if any, for metrics.
     """
 
     def __init__(
@@ -79,19 +78,19 @@ class Settlement:
         self._on_lost = on_lost
         self._on_settled = on_settled
         self.topics: dict[str, TopicQueue] = {}
-        #: First epoch of topics that were known once.
+        #: The epoch at which each dropped topic starts if it is used again.
         self._epochs: dict[str, int] = {}
         self.buffer = buffer
-        #: Under way, in order.
+        #: The requests in flight, oldest first.
         self.requests: deque[Request] = deque()
-        #: Answered with an error, in order: nothing more leaves until ``on_break`` has settled them.
+        #: The refused requests, in order. Nothing is sent until ``on_break`` has settled them.
         self.refused: list[Request] = []
 
     def on_result(self, result: bus_pb2.PublishResult) -> Request:
-        """The broker's answer to the oldest request; an error of it is in ``refused`` then.
+        """Apply the broker's answer to the oldest request. A failed request is added to ``refused``.
 
         Raises:
-            InternalError: it answers something else.
+            InternalError: the answer is for another request.
         """
         if not self.requests or self.requests[0].number != result.request_id:
             raise InternalError(f"the broker answered request {result.request_id} out of turn")
@@ -117,14 +116,14 @@ class Settlement:
         return request
 
     def take_back(self, count: int) -> None:
-        """The last requests have not left, because an earlier one was refused: they are to leave again."""
+        """Mark the last ``count`` requests for a retry, because a refusal came before they were written."""
         for _ in range(count):
             request = self.requests.pop()
             request.error = OverloadedError("behind a refused one")
             self.refused.append(request)
 
     def on_break(self) -> None:
-        """The stream is over: settle what was refused, put back what has to leave again.
+        """Settle the refused requests of an interrupted stream, and queue the other batches for a retry.
 
         Requests without an answer are uncertain.
         """
@@ -136,7 +135,7 @@ class Settlement:
             if request.error is None or is_uncertain(request.error):
                 for batch in request.batches:
                     batch.uncertain = True
-        # Back into the queues first, so that a verdict finds all that stands behind a batch.
+        # Batches are queued again first, because `_judge` must find all batches behind a refused one.
         queues = dict.fromkeys(batch.queue for request in under_way for batch in request.batches)
         for queue in queues:
             queue.waiting.extendleft(reversed(queue.in_flight))
@@ -149,9 +148,9 @@ class Settlement:
                 queue.topic.pending[queue] = None
 
     def _judge(self, request: Request, error: HoldfastError) -> None:
-        """A refusal that repeating does not cure."""
+        """Handle a refusal that a plain retry cannot cure."""
         if isinstance(error, InternalError):
-            return  # uncertain: tried again until its deadline
+            return  # The outcome is uncertain, so the batches are retried until their deadline.
         live = [batch for batch in request.batches if not batch.settled]
         if isinstance(error, UnknownTopicError):
             self.forget(request.topic, error)
@@ -160,7 +159,7 @@ class Settlement:
             self._deny(request.topic, error)
             return
         if isinstance(error, SequenceGapError) and any(map(_follows, live)):
-            return  # it only has to follow an earlier batch that was refused
+            return  # The gap comes from an earlier batch that was refused.
         if request.invalid_records:
             for batch in live:
                 own = (each for each in request.invalid_records if each.partition == batch.queue.number)
@@ -200,11 +199,9 @@ class Settlement:
             self._fail(part, error)
 
     def _restart(self, batch: PublishBatch, error: HoldfastError) -> None:
-        """The broker does not know what came before this batch, though it was acknowledged.
+        """Begin a new epoch after a sequence gap, unless an earlier attempt of the batch may be stored.
 
-        The producer was idle for so long that it was forgotten, or the topic
-        was made anew: sequences start again, unless an earlier try of the
-        batch may have been stored.
+        A gap means that the broker has forgotten an idle producer, or that the topic was created again.
         """
         queue = batch.queue
         batch.restarts += 1
@@ -217,7 +214,7 @@ class Settlement:
             queue.new_epoch([batch, *queue.behind(batch)])
 
     def _split(self, batch: PublishBatch) -> None:
-        """One of these records is too large: halve the batch until it stands alone."""
+        """Replace a batch with its halves, to isolate a record that is too large."""
         waiting = batch.queue.waiting
         halves = batch.halves(self._compression)
         self.buffer.used += halves[0].size + halves[1].size - batch.size
@@ -234,7 +231,7 @@ class Settlement:
         queue.drop(batch)
         self._fail(batch, error)
         if batch.base_sequence < 0:
-            return  # it never left: nothing behind it did
+            return  # The batch was never sent, so neither were the later ones.
         kept = []
         for other in behind:
             if doubtful and (other.uncertain or other in queue.in_flight):
@@ -272,7 +269,7 @@ class Settlement:
                         queue.close()
 
     def outstanding(self) -> list[PublishBatch]:
-        """All batches not settled."""
+        """Return all unsettled batches."""
         return [
             batch
             for topic in self.topics.values()
@@ -296,17 +293,16 @@ class Settlement:
             batch.outlived_history = True
 
     def rest(self) -> None:
-        """Nothing is held any more: the next record finds idle topics.
+        """Mark all topics as idle, once every batch is settled.
 
-        What is given up without a stream leaves its queues marked as having something to send,
-        and a topic that is armed wakes nobody.
+        Batches that fail without a stream leave their topic armed, so its next record would wake no task.
         """
         for topic in self.topics.values():
             topic.pending.clear()
             topic.armed = False
 
     def fail_all(self, error: HoldfastError) -> None:
-        """The client closes: nothing waits any longer."""
+        """Fail all unsettled batches, because the producer stops."""
         for topic in list(self.topics.values()):
             self.forget(topic, error)
         self.requests.clear()
@@ -318,7 +314,7 @@ class Settlement:
         self.requests.clear()
 
     def _deny(self, topic: TopicQueue, error: HoldfastError) -> None:
-        """Fail what waits for a topic that the client may not publish to; the next record asks anew."""
+        """Fail the batches of a topic that the client may not publish to, and forget the topic."""
         doubt = f"it may be stored or not: {error.message}"
         for queue in topic.all_queues():
             for batch in list(queue.batches()):
@@ -327,9 +323,9 @@ class Settlement:
         self.forget(topic, error)
 
     def refuse(self, name: str, error: HoldfastError) -> None:
-        """Fail what a broker has no room for, of one topic or, without a name, of all.
+        """Fail a topic's batches because the broker has no room. An empty name means all topics.
 
-        What may be stored already is tried again: it has a place in the log, or the time to get one.
+        Uncertain batches are still retried, because they may already be in the log.
         """
         for topic in list(self.topics.values()):
             if name not in ("", topic.name):
@@ -340,13 +336,13 @@ class Settlement:
                         self._give_up(batch, error.copy())
 
     def drop(self, topic: TopicQueue) -> None:
-        """Forget the topic, but not the epochs used up: an old sequence would pass for a repeat."""
+        """Forget a topic except for its epoch, because a reused sequence would look like a duplicate."""
         self._epochs[topic.name] = topic.epoch + 1
         if self.topics.get(topic.name) is topic:
             del self.topics[topic.name]
 
     def forget(self, topic: TopicQueue, error: HoldfastError) -> None:
-        """The topic is of no use: fail what waits for it; the next record asks anew."""
+        """Fail a topic's batches and drop it, so that its next record causes a new lookup."""
         self.drop(topic)
         for queue in topic.all_queues():
             for batch in list(queue.batches()):
@@ -365,7 +361,7 @@ class Settlement:
 
 
 def _follows(batch: PublishBatch) -> bool:
-    """Whether an earlier batch has to be stored first, or this one is numbered anew."""
+    """Tell whether a batch waits behind an earlier one, or will get a new sequence."""
     waiting = batch.queue.waiting
     return batch.base_sequence < 0 or not waiting or waiting[0] is not batch
 

@@ -1,4 +1,4 @@
-"""Waiting between tries: short at first, longer with every failure, never in step with other clients."""
+"""Computes the delays between retries, which grow with each failure and differ between clients."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from collections.abc import Callable
 
 from holdfast.errors import HoldfastError, OverloadedError, StorageFullError, UnavailableError
 
-#: What a broker may ask a client to wait for, in seconds; it may be wrong, or be asked by an older client.
+#: A broker's request to wait is capped at these seconds, because it may be wrong or unfit for an older
+#: client.
 _LONGEST_HINT = 30.0
 
 
 class Backoff:
-    """Delays in seconds: jittered, doubling from ``first`` up to ``longest``.
+    """Produces jittered delays in seconds that double from ``first`` up to ``longest``.
 
-    The first tries come quickly because a new leader is usually there within
-    half a second, and every further millisecond is one more without service.
-    A broker without room is different: it is not asked before the time that it names.
+    The first retries come quickly, because an election usually ends within half a second. An overloaded or
+    full broker is not called again before the time that it names.
 
     Args:
-        budget: takes a try from what all calls of the client may make; returns the seconds to wait for it.
-        answered: told when a try went well.
+        budget: charges a retry to the client's budget, and returns the seconds to wait for it.
+        answered: called when an attempt succeeds.
     """
 
     def __init__(
@@ -39,30 +39,30 @@ class Backoff:
         self._next = first
 
     def reset(self) -> None:
-        """The last try went well."""
+        """Return to the first delay after a success."""
         self._next = self._first
         self._answered()
 
     def after(self, error: HoldfastError) -> float:
-        """The delay after this error: none at all when a broker that did well so far is suddenly gone."""
+        """Return the delay after an error. The first loss of a broker waits only for the budget."""
         if isinstance(error, UnavailableError) and self._next == self._first:
             self._next = self._first * 2
             return self._budget()
         return self.delay(error)
 
     def delay(self, error: HoldfastError | None = None) -> float:
-        """The next delay."""
+        """Return the next delay."""
         hint_ms = error.retry_after_ms if error is not None and error.retriable else 0
         spread = self._jitter() / 2
         if isinstance(error, OverloadedError | StorageFullError):
             delay = max(self._next * (0.5 + spread), longest_wait(hint_ms) * (1 + spread))
         else:
-            # A hint of this kind is a guess how long an election takes.
+            # The hint of any other error only estimates how long an election takes.
             delay = max(self._next, min(hint_ms / 1000, self._longest)) * (0.5 + spread)
         self._next = min(self._next * 2, self._longest)
         return max(delay, self._budget())
 
 
 def longest_wait(hint_ms: int) -> float:
-    """The seconds that a broker asks for, within reason."""
+    """Convert a broker's requested wait to seconds, and cap it."""
     return min(hint_ms / 1000, _LONGEST_HINT)

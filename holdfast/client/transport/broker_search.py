@@ -1,7 +1,7 @@
 """Asks all brokers for their status until one has the status that is wanted.
 
-After a leader's death every client searches at once, and a busy broker gets to each call, given up or not.
-So a search has one call at each broker, gives it much time, and lets it wait there for news.
+After a leader dies, all clients search at once, and a busy broker must process even abandoned calls. So a
+search keeps only one call open at each broker, with a long timeout, and that call waits for an election.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from holdfast.errors import (
 )
 from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
 
-#: Time for an answer: at first, and at most. It doubles whenever it was too short.
+#: The first and the longest timeout of a status call. The timeout doubles whenever it expires.
 _PATIENCE_SECONDS = (4.0, 16.0)
-#: A call waits so long for an election, and a fallback is taken when it has been one for so long.
+#: A status call waits this long for an election. A fallback broker is accepted after the same time.
 _WAIT_SECONDS = 1.0
-#: Between two calls to a broker that answers at once, because it is away or of an earlier release: a part
-#: of the time already searched, within these bounds. So a short outage ends for the client when it ends.
+#: A broker that is down or of an earlier release ends a call at once. The pause before the next call is a
+#: share of the time already searched, within these bounds, so that a short outage's end is noticed quickly.
 _PAUSE_SECONDS = (0.02, 0.25)
 _PAUSE_SHARE = 0.25
 
@@ -36,13 +36,13 @@ Condition = Callable[[ClusterStatus], bool]
 
 
 class BrokerSearch:
-    """One search, for as long as somebody waits for its ``result``.
+    """Searches for a broker while any caller waits for ``result``.
 
     Args:
         learn: is given each status, and returns further brokers to ask.
-        fallback: tells which brokers will do when none is as wanted.
+        fallback: tells which brokers are acceptable if none meets ``wanted``.
         belongs: tells whether the broker that gave a status belongs to the client's cluster.
-        starts: the client does not run yet: it need not wait for certificates to be renewed.
+        starts: the client is starting, so it reports TLS errors instead of waiting for new certificates.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class BrokerSearch:
         self._began = self._loop.time()
         self._outcome: asyncio.Future[Endpoint | BaseException] = self._loop.create_future()
         self._waiting = 0
-        #: The status of each fallback, and since when it has been one in that term.
+        #: Each fallback broker's status, and the time at which it first qualified in that term.
         self._fallbacks: dict[Endpoint, tuple[ClusterStatus, float]] = {}
         self._refusals: dict[Endpoint, HoldfastError] = {}
         self._last_failure = "no answer"
@@ -89,7 +89,7 @@ class BrokerSearch:
         """Wait for the broker that is found.
 
         Raises:
-            DeadlineExceededError: there was none within so many seconds.
+            DeadlineExceededError: no broker was found within ``timeout`` seconds.
             UnauthenticatedError, PermissionDeniedError: every broker refuses the client.
             TlsError: client and brokers do not trust each other.
             ClosedError: the client has been closed.
@@ -114,10 +114,10 @@ class BrokerSearch:
 
     def _at_deadline(self, timeout: float) -> Endpoint | HoldfastError:
         for endpoint, (status, since) in reversed(self._fallbacks.items()):
-            # One that has not confirmed its status in time has stopped answering.
+            # A broker that has not confirmed its status in time has stopped answering.
             if self._is_fallback(status) and self._loop.time() - since < 1.5 * _WAIT_SECONDS:
                 return _described(endpoint, status)
-        # That somebody refuses tells more than that others are away.
+        # One broker's refusal explains more than the silence of the others.
         why = next((refusal.message for refusal in self._refusals.values()), self._last_failure)
         return DeadlineExceededError(f"no leader found within {timeout:g} s: {why}", metadata={"last": why})
 
@@ -135,11 +135,11 @@ class BrokerSearch:
                     patience = min(2 * patience, most_patience)
                 self._failed(endpoint, await endpoint.explain(failure))
                 request = GetStatusRequest()
-                least_pause = min(2 * least_pause, most_pause)  # a start takes longer than an election
+                least_pause = min(2 * least_pause, most_pause)  # A restart is slower than an election.
             except grpc.aio.UsageError:
                 for known_of in (self._fallbacks, self._refusals, self._polls):
                     known_of.pop(endpoint, None)
-                return  # it has left the cluster
+                return  # The broker has left the cluster.
             else:
                 if self._belongs(endpoint, status):
                     self._answered(endpoint, status)
@@ -178,7 +178,7 @@ class BrokerSearch:
             self._end(self._refusals[endpoint])
 
     def _poll_ended(self, poll: asyncio.Task[None]) -> None:
-        # A fault of ours must not look like a cluster without a leader.
+        # A bug in the client must not look like a cluster without a leader.
         if not poll.cancelled() and (failure := poll.exception()) is not None:
             self._end(failure)
 
@@ -188,9 +188,9 @@ class BrokerSearch:
 
 
 def _described(endpoint: Endpoint, status: ClusterStatus) -> Endpoint:
-    """Note on an endpoint what streams to it have to know, and return it."""
+    """Note whether an endpoint leads and which protocol it needs, and return it."""
     leads = endpoint.leads = status.role == ROLE_LEADER
-    # Who forwards may do so to any member. Brokers of release 0.1 know of no levels.
+    # A follower may forward to any member, so the cluster's level decides. Release 0.1 reports no level.
     level = status.highest_level if leads else status.level
     endpoint.first_protocol = level <= (0 if leads else 1)
     return endpoint

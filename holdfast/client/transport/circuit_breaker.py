@@ -1,24 +1,24 @@
-"""Leaves a broker alone that fails, for a while: it may recover, and calls do not wait for it in vain."""
+"""Suspends calls to a failing broker, so that it can recover and callers do not wait for it in vain."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-#: The first pause, and the longest: each failure after one doubles it. Seconds.
+#: The first and the longest pause, in seconds. Each failed trial call doubles the pause.
 _FIRST = 0.5
 _LONGEST = 10.0
 
 
 class CircuitBreaker:
-    """That of one broker.
+    """Tracks the failures of one broker.
 
-    After ``failures`` in a row it is open, and the broker is left alone. When the pause is over one call is
-    let through: its answer closes the breaker, its failure opens it for twice as long.
+    The breaker opens after ``failures`` in a row. After a pause it admits one trial call. A success closes
+    the breaker, and a failure opens it for twice as long.
 
     Args:
-        failures: 0: it never opens.
-        now: seconds of any clock.
-        jitter: 0 to 1; clients of one broker do not come back together.
+        failures: with 0, the breaker never opens.
+        now: returns the time in seconds.
+        jitter: returns a number from 0 to 1, so that clients do not all retry together.
     """
 
     __slots__ = ("_failed", "_failures", "_jitter", "_now", "_pause", "_trying", "_until", "openings")
@@ -32,16 +32,16 @@ class CircuitBreaker:
         self._until = float("-inf")
         #: One call was let through after a pause.
         self._trying = False
-        #: How often the broker was left alone.
+        #: The number of times that the breaker has opened.
         self.openings = 0
 
     @property
     def until(self) -> float:
-        """When the next call may go to the broker."""
+        """Return the time at which the next call may go to the broker."""
         return self._until
 
     def admits(self) -> bool:
-        """Whether a call may go to the broker now; after a pause one may, and the next one after another."""
+        """Tell whether a call may go to the broker now. An open breaker admits one call per pause."""
         if not self._failures or self._failed < self._failures:
             return True
         now = self._now()
@@ -52,12 +52,12 @@ class CircuitBreaker:
         return True
 
     def answered(self) -> None:
-        """The broker has done what it was asked for, or said why not."""
+        """Close the breaker, because the broker has answered, if only with a refusal."""
         if self._failed:
             self._failed, self._pause, self._until, self._trying = 0, _FIRST, float("-inf"), False
 
     def failed(self) -> None:
-        """A call to the broker has failed."""
+        """Count a failed call, and open the breaker at the limit."""
         self._failed += 1
         if not self._failures or self._failed < self._failures:
             return
@@ -65,7 +65,7 @@ class CircuitBreaker:
         if self._trying:
             self._pause = min(2 * self._pause, _LONGEST)
         elif now < self._until:
-            return  # it was under way before the broker was left alone
+            return  # The call began before the breaker opened.
         self._trying = False
         self.openings += 1
         self._until = now + self._pause * (0.5 + self._jitter() / 2)

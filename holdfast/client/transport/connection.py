@@ -1,4 +1,4 @@
-"""The brokers of a cluster, the search for the leader, and calls that survive a broker's failure."""
+"""Tracks a cluster's brokers, finds the leader, and retries calls when a broker fails."""
 
 from __future__ import annotations
 
@@ -53,24 +53,24 @@ logger = logging.getLogger(__name__)
 
 #: Longest a single try of a call may take, so that one hung broker does not eat the deadline.
 _TRY_SECONDS = 4.0
-#: No other try begins with less time left: it would hide what was wrong behind the end of the time.
+#: No retry begins with less time left, because its timeout would hide the real error.
 _LEAST_TRY_SECONDS = 0.1
 #: How long a follower is looked for, to take the place of a leader whose calls fail.
 _FOLLOWER_SECONDS = 1.0
 #: While writes go through a follower, the client looks for the leader at most once in this time.
 _LEADER_SEARCH_SECONDS = 5.0
-#: Between two looks at the files of certificates and tokens.
+#: The files of certificates and tokens are checked at this interval.
 _FILES_SECONDS = 5.0
-#: What still runs on the connection to a broker that has left the cluster may end for so long.
+#: Calls to a broker that has left the cluster get this long to finish.
 _FAREWELL_SECONDS = 5.0
-#: Members of one client that leave their groups together. A broker's gRPC has one queue for the messages of
-#: all streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
+#: Only this many members of a client leave at once. A broker's gRPC has one queue for the messages of all
+#: streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
 #: A discovered address of another cluster is asked again after this time: its broker may have been replaced.
 _FOREIGN_SECONDS = 30.0
 #: A new client waits so long to hear whether a standby that its broker cannot reach was promoted.
 _PROMOTION_SECONDS = 0.5
-#: Calls whose names begin so go on in a new history. All others may name offsets, or remove something.
+#: Calls with these prefixes are retried in a new history. Other calls may name offsets, or remove data.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
 
 _Request = TypeVar("_Request", bound=Message)
@@ -79,7 +79,7 @@ _Response = TypeVar("_Response", bound=Message)
 
 @dataclass(slots=True)
 class Tries:
-    """What happened on the way to an answer.
+    """Reports on the failed attempts of a call.
 
     Attributes:
         uncertain: an earlier try may have taken effect although it failed.
@@ -89,10 +89,10 @@ class Tries:
 
 
 def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
-    """``"a:1,b:2"`` or ``["a:1", "b:2"]``.
+    """Return the distinct addresses in ``"a:1,b:2"`` or ``["a:1", "b:2"]``.
 
     Raises:
-        InvalidArgumentError: none, or one that is not host:port.
+        InvalidArgumentError: there is no address, or an address is not host:port.
     """
     parts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
     found = list(dict.fromkeys(part.strip() for part in parts if part.strip()))
@@ -106,7 +106,7 @@ def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
 
 
 class Connection:
-    """Channels to the brokers of one cluster, and who leads them.
+    """Holds the channels to a cluster's brokers, and tracks the leader.
 
     Any broker takes any call and forwards it; the leader itself is only faster.
     """
@@ -146,12 +146,12 @@ class Connection:
 
     @property
     def circuit_openings(self) -> int:
-        """How often a present broker was left alone."""
+        """Return how often the breakers of the current brokers have opened."""
         return sum(breaker.openings for breaker in self._breakers.values())
 
     @property
     def left_alone(self) -> tuple[str, ...]:
-        """Addresses of the brokers that are asked nothing for a while, because they fail."""
+        """Return the addresses of the brokers whose breakers are open."""
         now = _loop_time()
         return tuple(endpoint.address for endpoint, one in self._breakers.items() if one.until > now)
 
@@ -171,7 +171,7 @@ class Connection:
 
     @property
     def term(self) -> int:
-        """The highest term a broker has named."""
+        """Return the highest term that a broker has reported."""
         return self._term
 
     @property
@@ -179,7 +179,7 @@ class Connection:
         return list(self._endpoints.values())
 
     def backoff(self) -> Backoff:
-        """Delays for one sequence of tries, which takes part in the client's budget."""
+        """Return a backoff for one sequence of retries, charged to the client's retry budget."""
         return Backoff(jitter=self.effects.jitter, budget=self.budget.take, answered=self.budget.answered)
 
     async def start(self) -> None:
@@ -230,7 +230,7 @@ class Connection:
             self._following.append(self.loop.create_task(self._follow_files()))
 
     async def disconnect(self) -> None:
-        """Cut off all calls, which are made again, and keep nothing of gRPC's until then."""
+        """Close all gRPC channels until the next call. Interrupted calls are retried."""
         await asyncio.gather(*[endpoint.disconnect() for endpoint in self.endpoints])
 
     async def close(self) -> None:
@@ -257,10 +257,10 @@ class Connection:
         *,
         try_seconds: float = _TRY_SECONDS,
     ) -> _Response:
-        """A unary call, tried again on other brokers until it is answered or ``timeout`` seconds are over.
+        """Make a unary call, and retry it on other brokers until it is answered or ``timeout`` is over.
 
-        Only for calls that may be repeated; ``tries`` tells whether one was, and one takes at most
-        ``try_seconds``.
+        The call must be safe to repeat. Each attempt takes at most ``try_seconds``, and ``tries`` reports
+        whether a failed attempt may have taken effect.
 
         Raises:
             HistoryChangedError: the call was begun for an earlier history, and may name its offsets.
@@ -285,7 +285,7 @@ class Connection:
                 delay = backoff.delay(error)
                 if loop.time() + delay + _LEAST_TRY_SECONDS >= deadline:
                     if no_leader is not None and error.reason == UnavailableError.reason:
-                        # That one broker is away matters less than that the others have no leader.
+                        # The lack of a leader explains more than one unreachable broker does.
                         raise no_leader from None
                     raise
             await asyncio.sleep(delay)
@@ -299,10 +299,10 @@ class Connection:
         *,
         try_seconds: float = _TRY_SECONDS,
     ) -> _Response:
-        """One try of a unary call, of at most ``timeout`` seconds; the next one may go to another broker.
+        """Attempt a unary call once, within ``timeout`` seconds. The next attempt may use another broker.
 
         Raises:
-            HoldfastError: the broker's answer, or what became of the connection.
+            HoldfastError: the broker's answer, or the connection's failure.
         """
         writes = isinstance(request, bus_pb2.TransactRequest | bus_pb2.PublishRequest)
         endpoint = self._for_writes() if writes else self.any()
@@ -333,11 +333,11 @@ class Connection:
         raise error
 
     def cut_short(self, cancelled: asyncio.CancelledError) -> UnavailableError:
-        """What it means that a call was cancelled; it may be made again when this returns.
+        """Return a retriable error for a call that was cancelled by a reconnection.
 
         Raises:
-            CancelledError: somebody cancelled the task.
-            ClosedError: nobody did, but the client has been closed: the task would take itself for cancelled.
+            CancelledError: the task itself was cancelled.
+            ClosedError: closing the client cancelled the call, which must not look like a cancelled task.
         """
         task = asyncio.current_task()
         if task is not None and task.cancelling():
@@ -347,7 +347,7 @@ class Connection:
         return UnavailableError("the client reconnects, after a fork, a sleep or a silent broker")
 
     def any(self) -> Endpoint:
-        """A broker believed to answer: the one that last did, else any.
+        """Return the preferred broker, or another one if its breaker is open.
 
         Raises:
             ClosedError: the client has been closed.
@@ -362,17 +362,17 @@ class Connection:
             if endpoint is not self._preferred and self._breakers[endpoint].admits():
                 self._preferred = endpoint
                 return endpoint
-        # All fail: whoever waits would not learn that one is back.
+        # All breakers are open. The call is still made, because only a call shows that a broker is back.
         return min(self.endpoints, key=lambda endpoint: self._breakers[endpoint].until)
 
     def answered(self, endpoint: Endpoint) -> None:
-        """A call to this broker went well."""
+        """Note a successful call to a broker."""
         breaker = self._breakers.get(endpoint)
-        if breaker is not None:  # else it has left the cluster meanwhile
+        if breaker is not None:  # A broker that has left the cluster has no breaker.
             breaker.answered()
 
     def failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
-        """A call to this broker failed: turn to the leader it named, or to the next one."""
+        """Note a failed call, and prefer the leader that the error names, or else the next broker."""
         breaker = self._breakers.get(endpoint)
         if breaker is not None:
             if _blames_broker(error) and not isinstance(error, NoLeaderError | StaleGroupError):
@@ -389,7 +389,7 @@ class Connection:
             self._preferred = self.after(endpoint)
 
     def after(self, endpoint: Endpoint) -> Endpoint:
-        """The next broker of the list, in turn."""
+        """Return the broker after ``endpoint``, wrapping around at the end of the list."""
         endpoints = self.endpoints
         if not endpoints:
             raise ClosedError("the client has been closed")
@@ -399,10 +399,10 @@ class Connection:
     # -- the leader ----------------------------------------------------------------
 
     async def leader(self, timeout: float) -> Endpoint:
-        """Find the leader, or a follower that forwards to it; callers of the same time share one search.
+        """Find the leader, or a follower that forwards to it; concurrent callers share one search.
 
         Raises:
-            NoLeaderError: nobody answers, or nobody knows of one.
+            NoLeaderError: no broker answers, or none knows a leader.
         """
         if self._closed or not self._endpoints:
             raise ClosedError("the client is not connected")
@@ -411,7 +411,7 @@ class Connection:
         except DeadlineExceededError as error:
             raise NoLeaderError(error.message) from None
         found = await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
-        if not found.verified:  # It was dropped while the search ended.
+        if not found.verified:  # The broker was dropped while the search ended.
             raise NoLeaderError(found.foreign().message)
         self._leader = found
         return found
@@ -443,9 +443,9 @@ class Connection:
         return await self.leader(timeout)
 
     async def _or_follower(self, leader: Endpoint, timeout: float) -> Endpoint:
-        """The leader, unless what is sent to it fails over and over: then a follower, which passes it on."""
+        """Return the leader, or a follower that forwards to it if the leader's breaker is open."""
         breaker = self._breakers.get(leader)
-        if breaker is None or breaker.admits():  # None: it has left the cluster meanwhile
+        if breaker is None or breaker.admits():  # A broker that has left the cluster has no breaker.
             return leader
         others = [other for other in self.endpoints if other is not leader and self._breakers[other].admits()]
         if not others:
@@ -474,15 +474,14 @@ class Connection:
         return search
 
     async def newer_leader(self, than: int, *, besides: str = "") -> bool:
-        """Whether a broker has been elected in a term after this one.
+        """Tell whether a leader has been elected in a term after ``than``.
 
-        One look at each broker serves all who ask at about the same time.
+        Concurrent callers share one status call to each broker.
 
         Args:
-            besides: the address of a broker that is not asked. A stream asks when its broker is silent: most
-                often that has too much to do, and status calls of all its clients would add to it. When it is
-                elected anew, it ends the streams of earlier terms itself. The others answer when there is
-                news, which a later call finds.
+            besides: the address of a stream's silent broker, which is not asked. That broker is usually
+                overloaded, and it ends its older streams itself if it is elected again. The other brokers
+                answer after an election, and a later call finds their answers.
         """
         return await self._newer.exists(than, besides)
 
@@ -531,13 +530,13 @@ class Connection:
         ]
 
     async def _follow_members(self) -> None:
-        """Know the members of now: those that the client began with may leave, or die, one by one."""
+        """Refresh the list of brokers regularly, because all the original ones may leave or die."""
         informed = True
         while True:
             await asyncio.sleep(self.effects.look_seconds * (0.75 + self.effects.jitter() / 2))
             endpoint = self.any()
             if endpoint.leads and informed:
-                endpoint = self.after(endpoint)  # a follower knows them as well, and has more time
+                endpoint = self.after(endpoint)  # A follower knows the members too, and is less busy.
             informed = False
             try:
                 status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _TRY_SECONDS)
@@ -559,7 +558,7 @@ class Connection:
             self._credentials.renew()
 
     async def _forget_others(self, status: cluster_pb2.ClusterStatus) -> None:
-        """Let go of brokers that have left the cluster."""
+        """Disconnect from brokers that have left the cluster."""
         present = {member.client_address for member in status.members} | {status.leader_address, *self._seeds}
         self._foreign = {address: until for address, until in self._foreign.items() if address in present}
         for address in self._endpoints.keys() - present:
@@ -695,7 +694,7 @@ def _loop_time() -> float:
 
 
 def _blames_broker(error: HoldfastError) -> bool:
-    """Whether another broker may do better."""
+    """Tell whether another broker might succeed where this error occurred."""
     if "archived_offset" in error.metadata:
         return False  # An outage of the archive must not turn publishes away from the leader.
     return error.retriable and not isinstance(error, OverloadedError | StorageFullError)

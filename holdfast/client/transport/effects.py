@@ -1,4 +1,4 @@
-"""What the client library takes from the world around it: channels, randomness, the wall clock."""
+"""Defines the client's replaceable dependencies: channels, randomness and the wall clock."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from holdfast.client.transport.credentials import Credentials
 
 
 class Observer(Protocol):
-    """Told what the public interface does not show; must not raise."""
+    """Receives internal events that the public interface does not show. Its methods must not raise."""
 
     def replay_began(
         self, address: str, topic: str, starts: Mapping[int, int], ends: Mapping[int, int]
     ) -> None:
-        """A broker has said where a replay starts, and where the log ended then, by partition."""
+        """Note a replay's start offsets and the log's end offsets, by partition."""
 
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
-    """A channel over the network; plain text without credentials."""
+    """Open a network channel, which is unencrypted if there are no credentials."""
     if credentials is None:
         return grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     return grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
@@ -38,18 +38,18 @@ def _wall_us() -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Effects:
-    """Handed to a client by the simulator; everybody else has the defaults.
+    """Holds the dependencies that the simulator replaces. Other clients use the defaults.
 
     Attributes:
         channel: makes the channel to an address.
         credentials: reads the certificates and the token that options name.
-        jitter: 0 to 1, spreads the tries of many clients.
+        jitter: returns a number from 0 to 1, to spread the retries of many clients.
         shuffle: puts addresses into a random order.
         producer_id: a number no other producer has.
         transaction_id: 16 bytes no other transaction has.
         wall_us: microseconds since the Unix epoch.
         process_name: names a consumer that has no name of its own.
-        look_seconds: how often the cluster is asked for its present members; 0: only in need.
+        look_seconds: how often the cluster is asked for its members. With 0, it is asked only on demand.
     """
 
     channel: Callable[[str, grpc.ChannelCredentials | None], grpc.aio.Channel] = open_channel

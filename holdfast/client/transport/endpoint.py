@@ -1,4 +1,4 @@
-"""One broker as a client sees it: the calls of the wire contract, and the channel they go over."""
+"""Declares the gRPC methods, and calls them on one broker."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from holdfast.client.transport.trust import TrustCheck, explain_refusal, is_abou
 from holdfast.errors import HistoryChangedError, HoldfastError, UnauthenticatedError, UnavailableError
 from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, topics_pb2
 
-#: Why a call failed by nobody's fault.
+#: These messages explain calls that failed although the broker works.
 _RECONNECTS = "the client reconnects, because the process forks or has slept"
 _DROPPED = "the broker belongs to another cluster, or to another history of this one"
 _RENEWED = "the certificate or the token has been renewed"
@@ -32,7 +32,7 @@ _Response = TypeVar("_Response", bound=Message)
 
 
 class Method(Generic[_Request, _Response]):
-    """A call of the wire contract that takes one request."""
+    """Describes a gRPC method that takes one request."""
 
     def __init__(
         self, service: str, name: str, response: type[_Response], package: str = "holdfast.v1"
@@ -80,11 +80,11 @@ DELETE_TOPIC: Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicRespon
 
 
 class Endpoint:
-    """One broker's client address and the way to it.
+    """Makes calls to one broker's client address.
 
     Args:
         history: is named in each call.
-        on_other_history: is told when the broker refuses a call because of that.
+        on_other_history: called when the broker refuses a call because it has another history.
     """
 
     def __init__(
@@ -98,18 +98,18 @@ class Endpoint:
         self.address = address
         self._history = history or KnownHistory()
         self._on_other_history = on_other_history
-        #: The user gave its address, or its status has shown that it belongs to the client's cluster.
+        #: The user gave this address, or the broker's status has shown that it belongs to the cluster.
         self.verified = False
-        #: It is closed because it belongs to another cluster, while the client goes on.
+        #: The endpoint was closed because it belongs to another cluster. The client is still open.
         self.dropped = False
         self._credentials = credentials
-        #: It leads to a leader that may be of release 0.1; see ``first_protocol.py``.
+        #: Calls reach a leader that may be of release 0.1; see ``first_protocol.py``.
         self.first_protocol = False
-        #: It leads in the highest term that a broker has named.
+        #: The broker leads in the highest term that a broker has named.
         self.leads = False
         self._trust = TrustCheck(address, credentials)
         self._link = Link(partial(connect, address), credentials)
-        #: Which version of the credentials streams were begun with.
+        #: The version of the credentials with which each stream was opened.
         self._streams: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
         self.closed = False
 
@@ -119,22 +119,18 @@ class Endpoint:
         return self._link.is_open
 
     async def disconnect(self, grace: float | None = None) -> None:
-        """Cut off all calls, after seconds of grace, and keep nothing of gRPC's until the next one."""
+        """Close the gRPC channels until the next call. Running calls get ``grace`` seconds."""
         await self._link.close(grace)
 
     async def close(self, grace: float | None = None) -> None:
-        """End it. It may be remembered for long, by an error for instance, but keeps nothing of gRPC's."""
+        """Close the endpoint and free its gRPC objects, because an error may keep it alive for long."""
         self.closed = True
         await self.disconnect(grace)
 
     async def unary(
         self, method: Method[_Request, _Response], request: _Request, timeout: float
     ) -> _Response:
-        """One try.
-
-        Raises:
-            grpc.aio.AioRpcError: it failed.
-        """
+        """Attempt a unary call once, and raise ``grpc.aio.AioRpcError`` if it fails."""
         if FORKS.under_way:
             raise rpc_failure(_RECONNECTS)
         channel = self._channel()
@@ -165,7 +161,7 @@ class Endpoint:
     def stream(
         self, method: Method[_Request, _Response], request: _Request
     ) -> grpc.aio.UnaryStreamCall[_Request, _Response]:
-        """A call that is answered by a stream; one try."""
+        """Begin a call with a streamed response, without retries."""
         write, read = type(request).SerializeToString, method.response.FromString
         stream: grpc.aio.UnaryStreamCall[_Request, _Response] = self._begin(
             "unary_stream", method.path, write, read, request
@@ -202,11 +198,11 @@ class Endpoint:
         return stream
 
     def is_outdated(self, stream: Any) -> bool:
-        """Whether the stream was begun with certificates or a token that have been renewed since."""
+        """Tell whether the stream was begun with certificates or a token that have been renewed since."""
         return self._streams.get(stream, self._credentials.version) != self._credentials.version
 
     async def explain(self, failure: grpc.aio.AioRpcError, stream: Any = None) -> HoldfastError:
-        """The typed error of a failed call.
+        """Return the typed error of a failed call.
 
         It is retriable when the call was begun with a certificate or token that has been renewed since. When
         the two sides do not trust each other, it says why.
@@ -216,7 +212,7 @@ class Endpoint:
         """
         error = from_rpc(failure, self.address)
         if isinstance(error, HistoryChangedError):
-            # Whether the client follows the broker there is decided for the whole connection.
+            # The connection decides whether the client moves to the broker's history.
             self._on_other_history(self)
             return self.foreign()
         version = self._credentials.version if stream is None else self._streams.get(stream, 0)
@@ -244,10 +240,7 @@ class Endpoint:
         return {**options, "metadata": (*options.get("metadata", ()), *history)} if history else options
 
     def _channel(self) -> Channel:
-        """
-        Raises:
-            grpc.aio.UsageError: it has been closed.
-        """
+        """Return the channel, or raise ``grpc.aio.UsageError`` if the endpoint is closed."""
         if self.closed:
             raise grpc.aio.UsageError("Channel is closed.")
         return self._link.channel()
@@ -263,7 +256,7 @@ class Endpoint:
         return call
 
     def _renewed_since(self, version: int) -> bool:
-        """Whether the files have other certificates or another token by now."""
+        """Reload the certificates and the token, and tell whether they have changed since ``version``."""
         self._credentials.renew()
         return self._credentials.version != version
 

@@ -1,4 +1,4 @@
-"""A channel that is replaced when the client's certificates are, and lives as long as its calls."""
+"""Replaces a channel when the client's certificates change, and keeps the old one until its calls end."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from holdfast.client.transport.credentials import Credentials
 
 
 class Channel:
-    """One of gRPC's channels: it keeps the certificates that it was made with (grpc issue 41779)."""
+    """Wraps a gRPC channel, which keeps the certificates that it was made with (grpc issue 41779)."""
 
     def __init__(self, channel: grpc.aio.Channel, credentials: grpc.ChannelCredentials | None) -> None:
         self.grpc = channel
         self.credentials = credentials
-        #: Calls made often, by path.
+        #: The cached callables of unary methods, by path.
         self.unary: dict[str, Any] = {}
         self.calls = 0
         #: The keys are the streams on this channel. A set would have no fixed order for the simulator.
@@ -34,10 +34,10 @@ class Channel:
 
 
 class Link:
-    """The way to one broker.
+    """Holds the channels to one broker.
 
-    New calls go over a channel with the present certificates. Calls that are under way stay on theirs: none
-    is cut off because a certificate was renewed.
+    New calls use a channel with the current certificates. Running calls keep their channel, so a renewal
+    interrupts no call.
 
     Args:
         connect: makes a channel.
@@ -49,7 +49,7 @@ class Link:
         self._connect = connect
         self._credentials = credentials
         self._channel: Channel | None = None
-        #: Channels with certificates of before, and the ends of those whose last call has ended.
+        #: The channels with outdated certificates, and the tasks that close them after their last call.
         self._old: set[Channel] = set()
         self._ends: set[asyncio.Task[None]] = set()
 
@@ -59,7 +59,7 @@ class Link:
         return self._channel is not None
 
     def channel(self) -> Channel:
-        """The channel for a new call."""
+        """Return the channel for a new call."""
         present = self._credentials.channel
         channel = self._channel
         if channel is not None and channel.credentials is present:
@@ -77,13 +77,13 @@ class Link:
         call.add_done_callback(lambda _: self.ended(channel))
 
     def ended(self, channel: Channel) -> None:
-        """One of the channel's calls has ended."""
+        """Note the end of a call, and close its channel if that is outdated and unused."""
         channel.calls -= 1
         if channel in self._old:
             self._close_unused(channel)
 
     async def close(self, grace: float | None = None) -> None:
-        """Cut off all calls, after seconds of grace, and keep nothing of gRPC's until the next one."""
+        """Close all channels until the next call. Running calls get ``grace`` seconds."""
         channels, self._old = [*self._old], set()
         if self._channel is not None:
             channels.append(self._channel)

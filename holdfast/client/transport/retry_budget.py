@@ -1,31 +1,30 @@
-"""How many tries again the calls of a client may make together.
+"""Limits the retries of all calls of a client.
 
-When brokers fail under load, clients that all repeat their calls multiply it and keep the brokers down. So
-tries again are paid for out of a budget, as in Finagle's ``RetryBudget`` and gRPC's retry throttling (gRFC
-A6): each answer earns a part of one, and time earns a few for clients that are answered seldom. Nothing is
-given up for want of budget: the next try waits until it is earned, or for 5 seconds. Without that bound,
-calls that gave up during an outage would leave a debt, and streams would begin again minutes after it.
+When brokers fail under load, retries multiply the load and keep the brokers down. So each retry costs a
+token, as in Finagle's ``RetryBudget`` and gRPC's retry throttling (gRFC A6). Each answer earns part of a
+token, and time earns tokens too. A retry without a token does not fail, but waits for at most 5 seconds.
+Without that bound, calls that gave up during an outage would leave a debt that delays streams for minutes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-#: Tries again that a client earns each second, answered or not, and how many of those it saves up.
+#: The tokens that a client earns per second, and the most that it can save up in this way.
 PER_SECOND = 10.0
 _SAVED = 100.0
-#: How many it saves up from answers: enough for all calls under way when a leader is lost.
+#: Answers earn up to this many tokens, which is enough to retry all calls in flight when a leader is lost.
 _EARNED = 10_000.0
-#: The longest that a try again waits, in seconds.
+#: A retry waits at most this many seconds for its token.
 _LONGEST_S = 5.0
 
 
 class RetryBudget:
-    """Tokens, each for one try again.
+    """Counts tokens, each of which pays for one retry.
 
     Args:
-        share: what each answer earns; 0: time alone does.
-        now: seconds of any clock.
+        share: the tokens that each answer earns. With 0, only time earns tokens.
+        now: returns the time in seconds.
     """
 
     __slots__ = ("_now", "_seen", "_share", "_tokens", "taken")
@@ -35,16 +34,16 @@ class RetryBudget:
         self._now = now
         self._tokens = _SAVED
         self._seen: float | None = None
-        #: How many tries again there were.
+        #: The number of retries so far.
         self.taken = 0
 
     def answered(self) -> None:
-        """A broker has answered a call or a request."""
+        """Earn the share of a token for a broker's answer."""
         if self._tokens < _EARNED:
             self._tokens += self._share
 
     def take(self) -> float:
-        """Take one; the seconds to wait until it is earned."""
+        """Take a token, and return the seconds to wait until it is earned."""
         now = self._now()
         if self._seen is not None and self._tokens < _SAVED:
             self._tokens = min(_SAVED, self._tokens + (now - self._seen) * PER_SECOND)
