@@ -17,8 +17,7 @@ from holdfast.v1 import bus_pb2, records_pb2
 class Delivered:
     """Holds records that wait for the application, by ascending offset.
 
-    They become objects when the first one is taken: until then they cost less memory, and the garbage
-    collector nothing.
+    The Record objects are built when the first one is taken, to save memory and garbage collection.
 
     Args:
         make: gives the records; called once at most.
@@ -47,7 +46,7 @@ def from_stored(stored: records_pb2.StoredBatch, data: bytes, subscription: Ackn
         data: its field ``batch``, which protobuf copies each time it is read.
 
     Raises:
-        InternalError: it names offsets that it does not hold.
+        InternalError: the batch names offsets that it does not hold.
         HoldfastError: the batch does not decode.
     """
     columns = decode_batch(data)
@@ -56,7 +55,7 @@ def from_stored(stored: records_pb2.StoredBatch, data: bytes, subscription: Ackn
         raise InternalError(f"delivery of offsets {first}..{last} of a batch at {base} of {columns.count}")
     pick = range(first - base, last - base + 1)
     batch = Batch(stored.topic, stored.partition, base, stored.append_time_us, columns, pick)
-    batch.offsets = list(batch.offsets)  # one object for each, wherever it is looked up
+    batch.offsets = list(batch.offsets)  # All lookups then share one int object per offset.
     return Delivered(batch.topic, batch.offsets, partial(batch.records, subscription))
 
 

@@ -1,4 +1,4 @@
-"""How far brokers send records ahead of the application, in bytes."""
+"""Limits the bytes that brokers send ahead of the application."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ _MOST = 1 << 40
 
 
 def to_prefetch_bytes(value: int | None) -> int:
-    """The bound as brokers are told it; 0: none.
+    """Return the limit's wire value, in which 0 means no limit.
 
     Raises:
-        InvalidArgumentError: it is no whole number from 1 to 2**40.
+        InvalidArgumentError: the value is not a whole number from 1 to 2**40.
     """
     if value is None:
         return 0
@@ -22,38 +22,38 @@ def to_prefetch_bytes(value: int | None) -> int:
 
 
 class FetchAhead:
-    """Notices that the application has taken all that came, and waits for more.
+    """Notices when the application has taken all delivered records and waits for more.
 
-    Brokers count a record against the bound until it is settled. An application that gathers many before it
-    settles any would wait for ever, unless they are told that it has these.
+    Brokers count a record against the limit until it is settled. An application that gathers many records
+    before it settles any would wait forever, unless the brokers learn that it has taken them.
 
     Args:
-        most: bytes; 0: there is no bound, or the application takes records long before it works on them.
+        most: the limit in bytes. It is 0 if there is none, or if the application queues records itself.
     """
 
     def __init__(self, most: int) -> None:
         self._most = most
         self._came = 0
-        #: Brokers are to be told.
+        #: The next Credit must tell the broker that all records are taken.
         self.taken = False
 
     def came(self, size: int) -> None:
-        """Note so many bytes of records, as stored."""
+        """Count the stored bytes of delivered records."""
         self._came += size
 
     def waits(self) -> bool:
-        """The application has taken all and waits: whether the brokers may be holding back records."""
+        """Note that the application waits, and tell whether the brokers may be holding records back."""
         if self._most and 2 * self._came >= self._most:
             self._came = 0
             self.taken = True
         return self.taken
 
     def told(self) -> bool:
-        """Whether to tell it now, once."""
+        """Return and clear the flag ``taken``."""
         taken, self.taken = self.taken, False
         return taken
 
     def disconnected(self) -> None:
-        """Begin anew, as the next broker does."""
+        """Reset the count, because the next stream's broker starts at zero too."""
         self._came = 0
         self.taken = False

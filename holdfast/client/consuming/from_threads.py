@@ -1,4 +1,4 @@
-"""What is said of a member's records in other threads than that of its loop."""
+"""Passes acks and nacks from other threads to a member's event loop."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from holdfast.client.model.types import Record, Settler
 
 
 class FromThreads:
-    """Has a member told on its loop. All of it returns at once, and nothing needs to be awaited.
+    """Forwards outcomes to a member's loop. Every method returns at once, and need not be awaited.
 
     Args:
-        member: whose records they are.
+        member: the member that received the records.
         call: calls a function on the loop's thread, soon.
     """
 
@@ -24,7 +24,7 @@ class FromThreads:
 
     @property
     def subscription(self) -> Settler:
-        """The one on the loop's thread."""
+        """Return the wrapped member, which belongs to the loop's thread."""
         return self._member
 
     @property
@@ -38,7 +38,7 @@ class FromThreads:
 
     def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """See ``Record.nack``."""
-        check_said(delay, error)  # here: the loop's thread could tell nobody
+        check_said(delay, error)  # An error on the loop's thread would not reach the caller.
         return self._failed(self._member.nack, record, delay, error)
 
     def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
@@ -61,7 +61,7 @@ class FromThreads:
         return self._say(self._member.extend, record, seconds)
 
     def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:
-        """It was not handled."""
+        """Forward an outcome that leaves the record unhandled."""
         return self._say(what, record, *arguments)
 
     def _say(self, what: Callable[..., object], *arguments: object) -> Awaitable[None]:

@@ -19,10 +19,10 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.group_stream")
 
-#: Silence after which somebody else may have been elected.
+#: After this much silence, the member checks for a new leader.
 _SILENCE_SECONDS = 1.0
 
-#: An idle member that stood still puts off the check of its leader for so many rounds of silence.
+#: An idle member whose process was paused postpones the check of its leader for at most this many rounds.
 _UNCHECKED_ROUNDS = 20
 #: Each join resets the backoff, so a lasting internal error needs its own pause. Leases outlast this one.
 _AFTER_A_BUG_SECONDS = 1.0
@@ -53,14 +53,14 @@ class GroupStream:
         self._loop = asyncio.get_running_loop()
         self._lease_clock = LeaseClock(connection.effects.wall_us)
         self._heard = 0.0
-        #: When the event loop was last known to turn, and the term of the leader that the stream leads to.
+        #: The time at which the event loop last ran, and the term of the stream's leader.
         self._turned = 0.0
         self._term = 0
         #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
         self._history_changes = connection.history.changes
         self._history_id = b""
         self._server = ""
-        #: The call that has been answered.
+        #: The current call, once the broker has sent its first assignment.
         self._stream: Stream | None = None
         self._failure: HoldfastError | None = None
         self._closing = False
@@ -126,9 +126,9 @@ class GroupStream:
                 await self._check_cluster(patience)
                 endpoint = await self._connection.leader_to_subscribe(patience)
                 await self._serve(endpoint, backoff)
-                return  # it said all it had to say
+                return  # The member has left its group.
             except HoldfastError as failed:
-                error = failed.copy()  # which keeps no call alive
+                error = failed.copy()  # The copy has no traceback that would keep the call alive.
             if self._stream is not None:
                 began, give_up, has_joined = self._loop.time(), None, True
                 self._lease_clock.pulse(is_last=True)
@@ -199,7 +199,7 @@ class GroupStream:
         except asyncio.InvalidStateError:
             raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
         finally:
-            self._connection.subscribed_at = None  # its leader may be gone, or go unnoticed
+            self._connection.subscribed_at = None  # The leader may be gone, and no stream would notice.
             await cancel(tasks)
             call.cancel()
 
@@ -212,8 +212,8 @@ class GroupStream:
                 self._lease_clock.pulse()
             self._check_readers(now)
             if self._stood_still(now) and self._is_idle() and unchecked < _UNCHECKED_ROUNDS:
-                # Nothing can go wrong before the next message, which is checked. Idle members of a machine
-                # that is short of time must not all call their leader, again and again.
+                # The leader is checked at the next message anyway. On an overloaded machine, idle members
+                # must not all call their leader again and again.
                 unchecked += 1
                 await self._check_leader(besides=self._server)
                 continue
@@ -226,8 +226,8 @@ class GroupStream:
     def _stood_still(self, now: float) -> bool:
         """Tell whether the program was suspended, or its event loop blocked.
 
-        The messages that waited meanwhile may be those of a leader that was replaced, and may give it
-        partitions that others have: check the leader before taking them.
+        Buffered messages may then come from a replaced leader, and assign partitions that other members now
+        own. The caller must check the leader before it accepts them.
         """
         return now - self._turned > AWAY_SECONDS
 

@@ -1,8 +1,7 @@
 """Tracks a member's in-flight records and their outcomes. No I/O, no clock.
 
-A record is *open* from its delivery until its outcome is told. What has been
-told is repeated over a new connection until the broker confirms it; what the
-application still works on is claimed there again.
+A record is *open* from its delivery until the application reports its outcome. After a reconnection, the
+member repeats its unconfirmed outcomes, and claims the records that the application still works on.
 """
 
 from __future__ import annotations
@@ -19,20 +18,20 @@ from holdfast.v1 import bus_pb2
 #: (topic, partition)
 Place = tuple[str, int]
 
-#: Topic and partition, and the offset, of a record.
+#: These getters return a record's (topic, partition) and its offset.
 _PLACE = itemgetter(0, 1)
 _OFFSET = itemgetter(2)
 
-#: Items in one Settle.
+#: The maximum number of nacks, releases or extensions in one Settle.
 MAX_NACKS = 1_000
 
-#: Brokers keep so much of an error, in UTF-8.
+#: Brokers keep this many bytes of an error's UTF-8 text.
 MAX_ERROR_BYTES = 200
 
-#: Acks and runs of offsets in one message: brokers take 16,384 of everything.
+#: The maximum of acks and offset runs in one message. Brokers accept 16,384 items of all kinds together.
 MAX_ITEMS = 8_192
 
-#: Late acks remembered of a partition. Beyond that all are forgotten, and their records handled again.
+#: If a partition has more late acks than this, all are forgotten, and their records are handled again.
 MAX_LATE = 200_000
 
 
@@ -46,7 +45,7 @@ class Nack(NamedTuple):
 
 _RELEASE = Nack(bus_pb2.NACK_KIND_RELEASE)
 
-#: What was told of a record; None: an ack.
+#: A record's outcome. None means an ack.
 Outcome = Nack | None
 
 
@@ -59,13 +58,13 @@ class Slot:
         self.number = number
         self.place = place
         self.fence = fence
-        #: Offset -> twice its lease, one more once the application has it.
+        #: Maps each offset to ``lease << 1``. The low bit is set once the application has taken the record.
         self.open: dict[int, int] = {}
-        #: Acked and not sent: lease -> offsets.
+        #: The acknowledged offsets that are not sent yet, by lease.
         self.acked: dict[int, list[int]] = {}
-        #: In order: records that failed, or begin a delivery that was dropped -> the number of the Settle
-        #: that says so; 0: not sent. Until that is answered, or they come again, what comes behind them is
-        #: void: the broker sent it before it heard.
+        #: With ordering by partition, maps the offset of a failed record or dropped delivery to the number of
+        #: the Settle that reports it (0 until sent). Later records are void until that Settle is answered or
+        #: the offset is redelivered, because the broker sent them before it knew of the failure.
         self.failed: dict[int, int] = {}
 
 
@@ -73,9 +72,9 @@ class InFlightRecords:
     """Tracks the in-flight records of one member.
 
     Args:
-        in_order: the group's ordering is by partition: behind a record that failed nothing is valid.
-        claims_work: what the application works on when a connection breaks is claimed over the next one;
-            otherwise it comes again, unless it is acknowledged before.
+        in_order: the group is ordered by partition, so a failure voids the partition's later records.
+        claims_work: after a reconnection, claim the records that the application works on. Otherwise they are
+            delivered again, unless they are acknowledged first.
     """
 
     in_order: bool
@@ -83,12 +82,12 @@ class InFlightRecords:
     def __init__(self, *, in_order: bool, claims_work: bool = True) -> None:
         self.in_order = in_order
         self._claims_work = claims_work
-        #: Semantics "at_most_once": what is delivered is settled already, and nobody else is given it. So it
-        #: is open only until the application takes it, stays here over a reconnect, and has no outcome.
+        #: With "at_most_once", records are settled before delivery, and no other member gets them. Such a
+        #: record is open only until the application takes it, survives a reconnection, and has no outcome.
         self.settled_before = False
         self.slots: dict[int, Slot] = {}
         self.by_place: dict[Place, Slot] = {}
-        #: Records delivered whose outcome has not been told.
+        #: The number of delivered records without an outcome.
         self.open = 0
         #: Records taken away while the application worked on them: (topic, partition, offset).
         self.lost: list[tuple[str, int, int]] = []
@@ -99,12 +98,12 @@ class InFlightRecords:
         self._told: dict[int, list[tuple[Slot, Sequence[int], Outcome]]] = {}
         self._held: dict[Place, dict[int, Outcome | bool]] = {}
         self._kept: dict[Place, set[int]] | None = None
-        #: In order: claimed offsets that a nack before them dropped while the claim was not answered.
+        #: With ordering by partition, the offsets that an earlier nack voided while their claim was pending.
         self._dropped: dict[Place, set[int]] = {}
-        #: Offsets handled whose acks did not count: their lease had ended, as when the event loop was
-        #: blocked, or their connection. When they come again they are acknowledged at once.
+        #: These offsets were handled, but their lease or connection ended before the ack counted. They are
+        #: acknowledged at once when they are delivered again.
         self._late: dict[Place, set[int]] = {}
-        #: Worked on when a connection broke, and not claimed.
+        #: The unclaimed offsets that the application was working on when a connection broke.
         self._unclaimed: dict[Place, set[int]] = {}
 
     # -- from the broker --------------------------------------------------------------
@@ -146,10 +145,10 @@ class InFlightRecords:
             del self._late[place]
 
     def take_away(self, slot: Slot, offsets: Sequence[int]) -> None:
-        """End earlier deliveries of records that are handed out again: their time was over.
+        """End the earlier deliveries of records that are delivered again after their lease expired.
 
-        In order, that takes along all that lies behind them. It comes again, too, and would otherwise be
-        handled before them.
+        With ordering by partition, all later records are dropped too. The broker redelivers them, and they
+        would otherwise be handled out of order.
         """
         if self.in_order:
             # Deliveries come in order, so the last one is the highest.
@@ -162,23 +161,23 @@ class InFlightRecords:
             void = [offset for offset in offsets if offset in slot.open]
         for offset in void:
             if slot.open.pop(offset) & 1:
-                # The application has it of the earlier delivery, and cannot settle it any more.
+                # The application holds the earlier delivery, which it can no longer settle.
                 self.lost.append((*slot.place, offset))
 
     def _is_void(self, slot: Slot, lease: int, offsets: Sequence[int]) -> bool:
         """Tell whether a delivery lies behind a failed record, and release it if so.
 
-        Answers to later Settles do not count: between these the broker may have handed out again what
-        the first one made void, and what follows that would be taken, and it would not.
+        Answers to later Settles do not end this state. Between two Settles the broker may have redelivered
+        the voided records, and the member would drop those but accept the records after them.
         """
         first = min(slot.failed)
         if offsets[0] > first:
-            # If the broker does not think it is void, it hands it out again.
+            # The release causes a redelivery even if the broker considers this delivery valid.
             self._releases.append((slot, lease, offsets[0], _RELEASE))
             slot.failed[offsets[0]] = 0
             return True
         if offsets[-1] >= first:
-            slot.failed.clear()  # it comes again, and what follows is what follows
+            slot.failed.clear()  # The failed record is back, so later deliveries are valid again.
         return False
 
     def places_of(self, numbers: Iterable[int]) -> dict[int, Place]:
@@ -219,7 +218,7 @@ class InFlightRecords:
             self._take_up(self._kept)
             self._kept = None
         else:
-            # Somebody may have set the group's position, to have records handled again.
+            # The assignment may come from a seek, whose records must be handled again.
             self._late.clear()
         for place in [place for place in (*self._late, *self._unclaimed) if place not in self.by_place]:
             self._late.pop(place, None)
@@ -229,7 +228,7 @@ class InFlightRecords:
         """Drop the state of a lost connection, and return the records that the next one claims."""
         held: dict[Place, dict[int, Outcome | bool]] = {}
         for place, offsets in self._held.items():
-            held.setdefault(place, {}).update(offsets)  # of a connection that was never answered
+            held.setdefault(place, {}).update(offsets)  # The last connection's claims were never answered.
         for said in self._told.values():
             for slot, told, outcome in said:
                 held.setdefault(slot.place, {}).update(dict.fromkeys(told, outcome))
@@ -317,7 +316,7 @@ class InFlightRecords:
             self.open -= 1
             if value & 1:
                 self.lost.append((*slot.place, offset))
-        # Whoever still has records of it in a queue must not begin with them.
+        # Clearing the slot keeps its queued records from being begun.
         slot.open.clear()
         self._nacks = [item for item in self._nacks if item[0] is not slot]
         self._releases = [item for item in self._releases if item[0] is not slot]
@@ -446,7 +445,7 @@ class InFlightRecords:
                 self.open -= 1
                 if slot.open.pop(behind) & 1:
                     self.lost.append((*slot.place, behind))
-            slot.failed[offset] = 0  # the number follows when it is sent
+            slot.failed[offset] = 0  # `_numbered` fills in the Settle's number.
 
     def extend(self, topic: str, partition: int, offset: int, by_ms: int) -> bool:
         """Extend a record's lease to ``by_ms`` from now; return False if it is no longer this member's."""
@@ -534,8 +533,8 @@ class InFlightRecords:
         nacks, self._nacks = self._nacks[:MAX_NACKS], self._nacks[MAX_NACKS:]
         if told or nacks or extensions or even_empty:
             found.append(self._numbered(settle, told, nacks))
-        # By themselves: nothing has to become durable for them, so their answer comes at once,
-        # and the records may come again before that of a Settle with acks would.
+        # Releases get their own Settle, which needs no write and is answered at once. With acks in the same
+        # Settle, the released records could be redelivered before the answer arrives.
         releases, self._releases = self._releases[:MAX_NACKS], self._releases[MAX_NACKS:]
         if releases:
             found.append(self._numbered(bus_pb2.Settle(), [], releases))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-#: The number of a *probe*: an empty Settle, which the leader answers at once. No other Settle reaches it.
+#: The number of a *probe*: an empty Settle, which the leader answers at once. Real numbers stay lower.
 PROBE = 1 << 62
 #: Whatever the ack timeout is, a broker's keepalive ends the stream of a frozen process soon after this time.
 MAX_TRUST_SECONDS = 15.0

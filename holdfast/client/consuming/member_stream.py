@@ -40,12 +40,11 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.member_stream")
 
-#: What is said waits this long for company while the broker has plenty of credit to work with.
+#: Outcomes wait this long to be batched while many records are in flight.
 _LINGER_SECONDS = 0.002
 _REPLAY_LINGER_SECONDS = 0.05
-#: Timers may ring so much too early: uvloop rounds to milliseconds.
+#: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
-#: Reasons in words.
 _REASONS = {
     bus_pb2.PAUSE_REASON_MAX_UNACKED: "max_unacked",
     bus_pb2.PAUSE_REASON_RETRIES_FULL: "retries_full",
@@ -54,7 +53,7 @@ _REASONS = {
     bus_pb2.PAUSE_REASON_BY_CLIENT: "by_client",
 }
 
-#: Removes the cause of a refused join, and returns the definition to join with next; None: it cannot.
+#: Removes the cause of a refused join, and returns the definition to join with next, or else None.
 OnRefusal: TypeAlias = Callable[[Connection, HoldfastError], Awaitable[bus_pb2.GroupDefinition | None]]
 
 
@@ -83,7 +82,7 @@ class MemberStream(GroupStream):
     ) -> None:
         super().__init__(connection, give_up_after=give_up_after, timeout=timeout, on_event=on_event)
         self._hello = hello
-        #: It is asked when brokers refuse the member before its first welcome.
+        #: This function is called when brokers refuse the member before its first welcome.
         self.on_refusal: OnRefusal | None = None
         #: After such a refusal and until the welcome, the member asks for this definition.
         self._asks_for: bus_pb2.GroupDefinition | None = None
@@ -91,11 +90,11 @@ class MemberStream(GroupStream):
         self._max_in_flight = max_in_flight
         self._ahead = FetchAhead(0 if queues else hello.prefetch_bytes)
         self._all_handed = InFlightRecords(in_order=True, claims_work=claims_work)
-        #: Records that were acknowledged, and are not counted yet.
+        #: These acks are not yet applied to the in-flight records.
         self._acks: list[Record] = []
-        #: Deliveries: partition, lease and records.
+        #: The buffered deliveries, each with its slot and lease.
         self._queue: deque[tuple[Slot, int, Delivered]] = deque()
-        self._at = 0  # records of the first list that have been taken
+        self._at = 0  # This many records of the first delivery have been taken.
         self._deliveries = Deliveries(self._all_handed)
         self._reused = ReusedOffsets()
         #: Says that a new history dropped acks or nacks. The next ``settled()`` raises it.
@@ -105,19 +104,19 @@ class MemberStream(GroupStream):
         #: Where delivery of each partition began, as the last assignment had it.
         self._starts: dict[tuple[str, int], int] = {}
         self._missing: frozenset[str] = frozenset()
-        self._by_transaction = False  # records are settled by transactions, not by acks
+        self._by_transaction = False  # If true, transactions settle the records instead of acks.
         self._paused = self._breaker_is_open = False
-        #: As the broker was told it on this connection.
+        #: The pause state that was last sent on this connection.
         self._paused_there = False
-        #: Records that may still be taken since it was resumed with a limit; None: no limit.
+        #: The number of records that may still be taken after ``resume(limit)``. None means no limit.
         self._limit: int | None = None
         #: Records the broker may send before it is granted more.
         self._granted = 0
-        #: The application has ended: what comes is for others.
+        #: The member is closing, so it gives new deliveries back.
         self._ending = False
         self._waits_to_leave = False
         self._leaving = False
-        #: Slots that are let go, to be told.
+        #: The slots to name in the next LetGo.
         self._going: list[int] = []
         self._arrived = asyncio.Event()
         self._progress = asyncio.Event()
@@ -127,7 +126,7 @@ class MemberStream(GroupStream):
         self._ack_interval = 0.0
         self._last_settle_at = -math.inf
         self._flush_alarm = Alarm(self._flush_now.set)
-        #: Callers that wait until what was said is durable.
+        #: The number of callers that wait for outcomes to become durable.
         self._awaiting = 0
         #: The last Settle said that nobody waits for it.
         self._said_may_wait = False
@@ -141,14 +140,14 @@ class MemberStream(GroupStream):
         self.may_begin = self._lease_clock.is_valid
         #: Names this connection in transactions; empty between connections.
         self.session = ""
-        #: Once welcomed: what the group is.
+        #: The group's definition, which is None until the first welcome.
         self.definition: bus_pb2.GroupDefinition | None = None
         self.broker_selects_copies = False
         self.compacted_topics: frozenset[str] = frozenset()
 
     @property
     def _handed(self) -> InFlightRecords:
-        """Return the in-flight records after applying the pending acks, which costs a third in bulk."""
+        """Return the in-flight records after applying the pending acks, which is 3 times faster in bulk."""
         if self._acks:
             acks, self._acks = self._acks, []
             self._all_handed.ack_all(acks)
@@ -182,7 +181,7 @@ class MemberStream(GroupStream):
             # The replay waits for its rate and not for credits, so fewer messages cost it no speed.
             self._loop.call_later(_REPLAY_LINGER_SECONDS, self._flush_now.set)
         elif 2 * self._handed.open < self._max_in_flight:
-            # The broker may be waiting for it: with few records in flight the linger would be the round trip.
+            # The broker may be waiting for these acks, so lingering would lengthen every round trip.
             self._flush_now.set()
         else:
             self._loop.call_later(_LINGER_SECONDS, self._flush_now.set)
@@ -217,7 +216,7 @@ class MemberStream(GroupStream):
             self._flush_now.clear()
             self._flush_planned = False
             if self._stream is not call:
-                continue  # before the assignment there are no slots to speak of
+                continue  # Messages name slots, which exist only after the assignment.
             for request in self._messages():
                 await self._send(call, request)
             if self._handed.due and not self._collects_acks():
@@ -225,7 +224,7 @@ class MemberStream(GroupStream):
             if self._leaving:
                 await self._send(call, bus_pb2.SubscribeRequest(leave=bus_pb2.Leave()))
                 await call.done_writing()
-                await asyncio.Event().wait()  # the reader ends the call
+                await asyncio.Event().wait()  # The reading task ends the call.
             if self._loop.time() >= due or not (self._lease_clock.is_asking or self.may_begin()):
                 await self._send(call, self._heartbeat())
 
@@ -278,13 +277,13 @@ class MemberStream(GroupStream):
         if self._going:
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
             self._going = []
-        # A Leave pauses, too: a member can wait for that until it is sent records.
+        # A Leave also pauses delivery, so a member that waits to leave sends a pause only if it gets records.
         idle = self._waits_to_leave and not settles
         if self._paused_there != self._paused and not (self._leaving or idle):
             self._paused_there = self._paused
             pause = bus_pb2.PauseRequest(paused=self._paused, breaker=self._paused and self._breaker_is_open)
             yield bus_pb2.SubscribeRequest(pause=pause)
-            self._granted = 0  # a pause takes them back
+            self._granted = 0  # A pause cancels the credits.
         if self._granted > self._max_in_flight and self._hello.key_runs:
             # A handler's prefetch has shrunk, and only a pause takes credits back.
             yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=True))
@@ -300,7 +299,7 @@ class MemberStream(GroupStream):
             return 0
         room = self._max_in_flight - self._handed.open
         if self._limit is not None:
-            # What is here and is never begun, of a connection that broke, say, does not count.
+            # Buffered records that will never begin, such as those of a broken connection, do not count.
             room = min(room, self._limit - self._handed.unbegun)
         granted = max(0, room - self._granted)
         self._granted += granted
@@ -328,9 +327,9 @@ class MemberStream(GroupStream):
                 self._connected(call, backoff)
                 self._flush_now.set()
             elif kind == "delivery" and not self._granted:
-                # The broker waits for credits, and to begin a read takes gRPC a twentieth of a round trip.
-                await asyncio.sleep(0)  # the application's turn
-                await asyncio.sleep(0)  # the writer's
+                # The broker waits for credits, so they go first: starting a read costs 5% of a round trip.
+                await asyncio.sleep(0)  # The application runs.
+                await asyncio.sleep(0)  # The writing task runs.
 
     def _hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
         """Handle a message from the broker, and return its kind."""
@@ -374,13 +373,13 @@ class MemberStream(GroupStream):
 
     def _start_afresh(self) -> None:
         if self.definition is None:
-            return  # No broker has welcomed it, so it has no offsets.
+            return  # No broker has welcomed the member, so it has no offsets.
         dropped = self._handed.forget()
         self._reused.history_changed()
         self._committed, self._starts = {}, {}
         for start in (self._hello.initial, self._hello.definition.start):
             if start.WhichOneof("position") == "latest":
-                # The backup may lack the group. From the latest it would skip what was published since.
+                # The backup may lack the group, and "latest" would skip the records published since the join.
                 start.time_us = self._joined_us
         self._tell_lost()
         for place, offsets in dropped.items():
@@ -410,7 +409,7 @@ class MemberStream(GroupStream):
         self._handed.in_order = welcome.definition.ordering == bus_pb2.ORDERING_PARTITION
         self._by_transaction = welcome.definition.semantics == bus_pb2.SEMANTICS_EXACTLY_ONCE
         once = welcome.definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
-        if self._handed.settled_before != once:  # no group changes this: it is another of the name
+        if self._handed.settled_before != once:  # Semantics never change, so this is a new group.
             self._handed.settled_before, self._handed.open = once, 0
             self._queue.clear()
             self._at = 0
@@ -420,7 +419,7 @@ class MemberStream(GroupStream):
 
     def _assign(self, assignment: bus_pb2.Assignment) -> None:
         self._set_ack_interval(0.0)
-        if assignment.heartbeat_ms:  # brokers of before do not say it here
+        if assignment.heartbeat_ms:  # Older brokers do not set this field.
             self._heartbeat_s = assignment.heartbeat_ms / 1000
         self.compacted_topics = frozenset(assignment.compacted_topics)
         self._handed.assign(assignment.partitions)
@@ -472,7 +471,7 @@ class MemberStream(GroupStream):
 
     def _take(self, delivery: bus_pb2.Delivery) -> None:
         self._set_ack_interval(delivery.ack_interval_ms / 1000)
-        # Floors first: whoever waits for an ack is told where they are.
+        # Committed offsets are applied first, so that a caller that waits for an ack sees them.
         if delivery.HasField("committed"):
             self._commit(delivery.committed)
         if delivery.HasField("settled"):
@@ -513,10 +512,10 @@ class MemberStream(GroupStream):
         if self._handed.lost:
             self._tell_lost()
         if slot.acked:
-            self._soon()  # of what comes again, having been handled
+            self._soon()  # Redelivered records that were already handled have just been acknowledged.
         self._queue.append((slot, lease, delivered))
         if self._ending:
-            # What was before it has been given back, and comes before it again.
+            # Earlier records were given back, and these must not overtake them.
             self._give_back()
         self._arrived.set()
 
@@ -531,7 +530,7 @@ class MemberStream(GroupStream):
         self._progress.set()
         for refusal in settled.refusals:
             if refusal.slot not in places:
-                continue  # more time for what has been taken away: Lost has said so
+                continue  # The refusal is for an extension of a record already reported as Lost.
             topic, partition = places[refusal.slot]
             error = from_result(refusal.error)
             refused = AckRefused(topic, partition, refusal.first_offset, refusal.last_offset, error)

@@ -180,7 +180,7 @@ class Membership(MemberStream):
         queue, may_begin = self._queue, self.may_begin
         while queue and may_begin():
             if self._limit is None and not (self._handed.settled_before or self.max_lease_ms):
-                # As ``take_one``, without two calls for each record.
+                # This loop inlines ``take_one``, to save two calls per record.
                 slot, lease, delivered = front = queue[0]
                 records, offsets = delivered.records, delivered.offsets
                 at, held, waits = self._at, slot.open, lease << 1
@@ -188,13 +188,13 @@ class Membership(MemberStream):
                 for record, offset in zip(islice(records, at, None), islice(offsets, at, None), strict=True):
                     self._at = at = at + 1
                     if held.get(offset) != waits:
-                        continue  # it has been taken away
+                        continue  # The record was taken from this member.
                     held[offset] = begun
                     yield record
                     if self.auto_ack:
                         self.ack(record)
                     if self._at != at or queue[0] is not front or self._limit is not None or not may_begin():
-                        break  # meanwhile others took records, the connection broke, or the process paused
+                        break  # Another task took records, the connection broke, or the process paused.
                 else:
                     queue.popleft()
                     self._at = 0
@@ -234,7 +234,7 @@ class Membership(MemberStream):
                 if self._handed.settled_before:
                     self._soon()
                 return some
-        # Some of them have been taken away, or not so many may be begun.
+        # A record was taken from this member, or a limit applies, so each record needs its own check.
         record = self.take_one()
         return [] if record is None else [record]
 
@@ -257,7 +257,7 @@ class Membership(MemberStream):
                 if self._limit is not None:
                     self._limit -= 1
                 if self._handed.settled_before:
-                    self._soon()  # nothing will be said of it: there is room for another
+                    self._soon()  # No outcome will follow, so the credit is granted now.
                 return record
             break_run(record)
         return None
@@ -284,7 +284,8 @@ class Membership(MemberStream):
     async def _more(self) -> bool:
         """Wait until records may have arrived; return False if the member is closed."""
         if self._closing or self._failure is not None:
-            # A program that asks again and again must not keep its loop from all else, its own end, say.
+            # Without this yield, a program that asks in a loop would block all other tasks, even its
+            # shutdown.
             await asyncio.sleep(0)
         if self._failure is not None:
             raise self._failure
@@ -303,7 +304,7 @@ class Membership(MemberStream):
         Raises:
             TransactionRequiredError: the group is an exactly-once one; the record stays as it was.
         """
-        # Called for each record there is.
+        # This method runs for every record, so cheap tests guard its calls.
         if self._by_transaction:
             self.check_ack()
         if (self._reused.earlier_ends or self._deliveries.latest) and self._refuses(record):
@@ -530,8 +531,8 @@ class Membership(MemberStream):
 
 
         Args:
-            in_turn: wait for others of this client that leave. Not for a member whose records others wait
-                for, nor for one that would lose what it is sent meanwhile (at most once).
+            in_turn: wait for the client's other leaving members. It is false if the member holds records that
+                others wait for, or would lose at-most-once records while it waits.
         """
         until = self._loop.time() + self._timeout
         self._waits_to_leave = True

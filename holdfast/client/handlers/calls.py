@@ -42,8 +42,8 @@ class SideCall:
     """Tracks one running call of a hook or of ``prune``.
 
     Attributes:
-        task: which it runs in.
-        told: it has ended, or nobody waits for it any more.
+        task: the task that runs the call.
+        told: the call has ended, or is no longer awaited.
     """
 
     def __init__(self, task: asyncio.Task[None]) -> None:
@@ -55,7 +55,7 @@ class Calls:
     """Calls coroutine functions, and plain ones in threads.
 
     Args:
-        name: the handler's, for logs.
+        name: the handler's name, for logs.
 
     Attributes:
         under_way: the running calls, oldest first.
@@ -78,12 +78,12 @@ class Calls:
         """Call a function with one argument, and wait for it up to ``seconds``.
 
         Args:
-            given_up: done once it is to come to an end: a coroutine is cancelled. A thread cannot be, and
-                whoever asked has to know what came of it.
+            given_up: when this future is done, a coroutine is cancelled. A thread cannot be cancelled, and is
+                still awaited, because the caller needs its result.
 
         Raises:
-            TimeoutError: it has not ended within ``seconds``; it is cancelled, and not waited for.
-            Exception: what it raised.
+            TimeoutError: the call has not ended within ``seconds``; it is cancelled, and not waited for.
+            Exception: any error of the function.
         """
         task = asyncio.ensure_future(self._run(function, argument))
         task.add_done_callback(_heard)

@@ -1,13 +1,11 @@
 """Decides for the handler runner: records in, decisions out. No I/O, no clock.
 
-A record waits behind the others of its *queue* (its partition, or its key), then
-for a free *slot*, of which there are ``concurrency``. When its call has ended,
-or has been given up, the broker is told of it once.
+A record waits behind earlier records of its *queue* (its partition or key), and then for one of the
+``concurrency`` *slots*. Its outcome is reported once, when its call ends or is abandoned.
 
-A *batch* is called as one. When it fails it is tried again in halves, as the next
-thing that is begun, until the record at fault is alone: that one has failed. It takes
-some 2 log n calls, and no other record is charged. (Kafka's listeners have the whole
-batch again, and may give up a record for the fault of another; with JetStream it is the handler's affair.)
+A *batch* is passed to one call. A failed batch is retried in halves, before other records, until the faulty
+record is alone. This takes about 2 log n calls, and charges no other record. (Kafka's listeners retry the
+whole batch, and may give up a record for another's fault. JetStream leaves this to the handler.)
 """
 
 from __future__ import annotations
@@ -44,7 +42,7 @@ from holdfast.client.model.handler_errors import LeaseUnconfirmed, RetryLater
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
 
-#: Seconds a cancelled call has for putting things in order; then it is given up.
+#: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
 
 _NONE: Mapping[Job, BaseException] = MappingProxyType({})
@@ -59,10 +57,10 @@ class _Phase(Enum):
 class RunnerCore:
     """Decides when the records of one handler are begun and how they are settled.
 
-    All methods return what is to be done, in that order. ``now`` is monotonic seconds.
+    All methods return the decisions to carry out, in order. ``now`` is monotonic seconds.
 
     Args:
-        options: the handler's.
+        options: the handler's options.
         threaded: calls run in threads: they cannot be cancelled, only given up.
         live: the core of the live records, if this one runs a named replay beside it. The two share their
             slots, and live records go first.
@@ -93,36 +91,36 @@ class RunnerCore:
         #: No call begins until the runner clears this.
         self.awaits_leases = False
         self._threaded = threaded
-        #: It never shrinks, so that records which were requested earlier are taken and can be given back.
+        #: The capacity never shrinks, so that records requested earlier are taken and can be given back.
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
         #: More records may be here than a slow handler should hold.
         self._may_hoard = False
-        #: Settled before they came: what waits cannot be given back, and is handled.
+        #: At-most-once records cannot be given back, so waiting records are always handled.
         self._keeps = options.settled_before
         self._flow_control = FlowControl(options.breaker)
         self._verdicts = Verdicts(options)
         self._phase = _Phase.RUNNING
-        #: When what runs is cancelled, in monotonic seconds, once it stops.
+        #: The monotonic time at which a stopping runner cancels its running calls.
         self.stop_at = 0.0
-        #: Records of one call; None: one, and not as a batch.
+        #: The batch size, or None if the handler takes single records.
         self._batch = options.batch
         self._queues = JobQueues(by_partition=options.ordering == "partition")
-        #: Records at work.
+        #: The number of records in running calls.
         self._working = 0
-        #: At work, in the order they were begun.
+        #: The running calls, oldest first.
         self._running: dict[Job, None] = {}
-        #: At work and told to end.
+        #: The calls that were cancelled and still run.
         self._ending: dict[Job, None] = {}
-        #: Given up, with their slots still taken.
+        #: The number of abandoned calls that still occupy a slot.
         self._abandoned = 0
-        #: What a partition's records need is there from one hook to the other, and not without.
+        #: With hooks, a partition's records are handled only between ``on_assigned`` and ``on_revoked``.
         self._hooked = options.on_assigned is not None or options.on_revoked is not None
         held = self._hooked or options.lets_go
         self._ownership = PartitionOwnership(self._queues, keeps=self._keeps) if held else None
 
-    # -- how it stands ------------------------------------------------------------
+    # -- current state ------------------------------------------------------------
 
     @property
     def policy(self) -> Policy:
@@ -181,7 +179,7 @@ class RunnerCore:
         """Tell whether the runner has finished: all outcomes are reported, and no call will begin."""
         return self._phase is _Phase.LEFT
 
-    # -- what happens ----------------------------------------------------------------
+    # -- events ------ ----------------------------------------------------------------
 
     def deliver(self, records: Iterable[Record], now: float, *, selected: bool = False) -> list[Decision]:
         """Queue delivered records, and begin those for which slots are free.
@@ -199,7 +197,7 @@ class RunnerCore:
             if not self._admits():
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
-            # What has failed before is handed over alone: it is nobody else's fault, nor risk.
+            # A record that has failed before is handled alone, so that it cannot make other records fail.
             most = 1 if self._batch is None or record.attempt > 1 else self._batch
             job = Job(record, self._queue_id(record), most, now)
             if self._choose is not None:
@@ -210,13 +208,13 @@ class RunnerCore:
                 and record.headers
                 and not is_for(self._options.group, record.topic, record.headers)
             ):
-                if not once:  # there, only a transaction settles
+                if not once:  # In an exactly-once group, only a transaction settles a record.
                     out.append(Settle(record, DONE))
                     continue
                 job.skip = True
             place = record.topic, record.partition
             if self._ownership is not None and not self._ownership.met(place, out) and self._hooked:
-                # At most once: settled for this member, of a partition that went meanwhile.
+                # This at-most-once record belongs to a partition that the member has lost meanwhile.
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
             self._queues.add(job)
@@ -225,7 +223,7 @@ class RunnerCore:
         self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
         self._fill(now, out)
         if self._flow_control.tries and not self._queues.waiting:
-            self._steer(out, again=True)  # what came was another group's: one is still to be tried
+            self._steer(out, again=True)  # The record was skipped, so the breaker still needs a trial.
         return out
 
     def ended(
@@ -238,8 +236,8 @@ class RunnerCore:
         """Settle the records of a call that returned or raised, or retry its batch in halves.
 
         Args:
-            apart: records of its batch that it was not called with, and why not. Those behind one in its
-                queue were not either.
+            apart: the batch's records that were left out of the call, each with its error. Later records of
+                the same queue were left out too.
         """
         out: list[Decision] = []
         if self._prefetch is not None:
@@ -323,7 +321,7 @@ class RunnerCore:
             return out
         taken_away = self._ownership.assigned(fences, out)
         for topic, partition in taken_away if self._hooked else ():
-            # Of at most once: elsewhere it was taken away before.
+            # Only at-most-once records can still wait here. All others were already reported as lost.
             gone = self._queues.remove(partial(_of, topic, partition), self._whole(topic, partition))
             for job in gone:
                 out.append(Settle(job.record, self._verdicts.possible(job.record, LET_GO, out)))
@@ -342,7 +340,7 @@ class RunnerCore:
         """Start handing a partition over: release its waiting records, and let its running calls finish.
 
         Args:
-            within: seconds after which it goes all the same.
+            within: the seconds after which the partition moves even if calls still run.
         """
         out = [] if self._keeps else self._revoke(topic, partition)
         if self._ownership is not None:
@@ -422,7 +420,7 @@ class RunnerCore:
         return self.busy + self.beside.busy < self._options.concurrency
 
     def _next_batch(self, size: int, now: float) -> Job | None:
-        # More can only come while there is room, and one is tried alone.
+        # A batch waits to be filled only while more records can arrive. A trial record runs alone.
         flows = self._phase is _Phase.RUNNING and self._flow_control.flows and self.room > 0
         return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 
@@ -587,7 +585,7 @@ class RunnerCore:
         """Pause delivery while stopping, resting or with all slots abandoned; otherwise resume it.
 
         Args:
-            again: one more record, when that is what may come.
+            again: ask for another trial record if the breaker is half-open.
         """
         shut = self._phase is not _Phase.RUNNING or self._abandoned >= self._options.concurrency
         self._flow_control.steer(out, shut=shut, again=again)

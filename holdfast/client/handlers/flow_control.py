@@ -17,14 +17,14 @@ class FlowControl:
     """Tracks the breaker of one handler, and the limit last sent to brokers.
 
     Args:
-        breaker: None: whatever fails, records come.
+        breaker: the breaker's settings. With None, failures never pause delivery.
     """
 
     def __init__(self, breaker: Breaker | None) -> None:
         self._circuit = None if breaker is None else Circuit(breaker)
         #: The call on trial while the breaker is half-open.
         self._trial: Job | None = None
-        #: What brokers may send: nothing, one record, or None: all there is room for.
+        #: The number of records that brokers may send: 0, 1, or None for as many as fit.
         self._limit: int | None = None
         #: The offset that was handled last in each partition, and the records that began to fail since.
         self._handled: dict[tuple[str, int], int] = {}
@@ -69,14 +69,14 @@ class FlowControl:
         return True
 
     def defer_retry(self, now: float) -> bool:
-        """Rest again if the breaker would try only a first attempt now; return True if so."""
+        """Reopen the breaker if its trial needs a first attempt instead of a retry; return True if so."""
         self._has_deferred = self.tries and self._circuit is not None and self._circuit.defer_retry(now)
         return self._has_deferred
 
     def judge(self, job: Job, outcome: Outcome, now: float, out: list[Decision], *, trial: bool) -> bool:
         """Pass a call's outcome to the breaker; return True if that opened or closed it.
 
-        Calls begun before it opened say nothing of how things are now.
+        Calls that began before the breaker opened are ignored, because they say nothing about a recovery.
         """
         circuit = self._circuit
         if circuit is None or (circuit.state is State.HALF_OPEN and not trial):
@@ -118,8 +118,8 @@ class FlowControl:
         """Pause or resume delivery if the limit has changed.
 
         Args:
-            shut: nothing, whatever the breaker says.
-            again: half-open, one more record.
+            shut: pause delivery, whatever the breaker's state is.
+            again: ask for another trial record if the breaker is half-open.
         """
         limit: int | None = None
         if shut or self.resting:

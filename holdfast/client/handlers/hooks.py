@@ -1,7 +1,7 @@
 """Calls a handler's ``on_assigned`` and ``on_revoked`` when partitions come and go.
 
-A partition that moves waits for this member's word (``LetGo``). Without it a broker moves at once what
-nothing is leased of, and ``on_revoked`` would come after the next owner's ``on_assigned``.
+A partition moves only after this member sends ``LetGo``. Otherwise the broker would move a partition without
+leases at once, and ``on_revoked`` could run after the next owner's ``on_assigned``.
 """
 
 from __future__ import annotations
@@ -20,31 +20,30 @@ logger = logging.getLogger(__name__)
 #: (topic, partition)
 Partition: TypeAlias = tuple[str, int]
 
-#: Told of partitions; a coroutine function, or a function, which is called in a thread.
+#: A hook receives partitions. If it is not a coroutine function, it runs in a thread.
 Hook: TypeAlias = Callable[[list[Partition]], Awaitable[None] | None]
 
 #: Seconds between tries of an ``on_assigned`` that fails; each pause is twice the one before.
 _PAUSE, _LONGEST_PAUSE = 1.0, 30.0
-#: Seconds after which it is said that records wait.
+#: After this many seconds in ``on_assigned``, a warning says that records are waiting.
 _LONG = 30.0
-#: Seconds an ``on_revoked`` has when nobody waits for its partition.
+#: ``on_revoked`` gets this many seconds if its partition has already moved.
 _AFTERWARDS = 30.0
-#: Seconds it has at least.
+#: ``on_revoked`` always gets at least this many seconds.
 LEAST = 1.0
 
 
 class Hooks:
-    """Calls each partition's hooks in order: a partition that comes back is not begun before it was let go.
+    """Calls each partition's hooks in order, so that a returning partition waits for its ``on_revoked``.
 
     Args:
-        assigned: must have succeeded before anything of a partition is handled; None: nothing has to.
-        revoked: called once nothing of a partition is at work any more; None: nothing is called.
-        name: the handler's, for logs.
-        calls: calls them.
-        timeout: seconds a call of ``assigned`` may take; None: any time.
+        assigned: an optional hook that must succeed before a partition's records are handled.
+        revoked: an optional hook that is called once a partition has no running calls.
+        name: the handler's name, for logs.
+        timeout: the seconds that ``assigned`` may take, or None for no limit.
         spawn: starts a task.
-        opened: told of partitions that may be begun.
-        let_go: told of a partition that was asked for and may go.
+        opened: called with the partitions whose records may now be handled.
+        let_go: called with a revoked partition that may now move.
     """
 
     def __init__(
@@ -69,18 +68,18 @@ class Hooks:
         self._spawn = spawn
         self._opened = opened
         self._let_go = let_go
-        #: Of each partition, what was begun for it last.
+        #: The latest hook task of each partition.
         self._last: dict[Partition, asyncio.Task[None]] = {}
-        #: Of each partition that is to come, those whose hook is called with it, but for those that went.
+        #: For each new partition, all partitions of its ``on_assigned`` call that are not revoked yet.
         self._coming: dict[Partition, set[Partition]] = {}
         self._assigning: dict[asyncio.Task[None], None] = {}
-        #: Those that have come.
+        #: The partitions whose ``on_assigned`` has succeeded.
         self._here: set[Partition] = set()
-        #: Those of them that call the hook at this moment.
+        #: The tasks that are calling ``on_assigned`` now.
         self._asking: set[asyncio.Task[None]] = set()
-        #: Done when these calls are to come to an end.
+        #: Resolving this future cancels those calls.
         self._given_up: asyncio.Future[None] | None = None
-        #: The group is being left: nothing that comes or goes now is told.
+        #: The member is leaving, so further changes of its assignment call no hook.
         self._leaving = False
 
     def assigned(self, partitions: Sequence[Partition]) -> None:
@@ -97,7 +96,7 @@ class Hooks:
         """Call ``on_revoked`` for a partition, then let it go.
 
         Args:
-            until: when it goes all the same, in monotonic seconds; None: it is gone.
+            until: the monotonic time at which the partition moves anyway, or None if it has moved.
         """
         if self._leaving:
             return
@@ -176,7 +175,7 @@ class Hooks:
         await self._wait(before, by)
         late = not all(task.done() for task in before)
         if late:
-            # It goes while its hook is called. What that still does is put away afterwards.
+            # An earlier hook still runs. The partition moves now, and ``on_revoked`` cleans up afterwards.
             if until is not None:
                 self.let_go(partition)
             await asyncio.wait(before)

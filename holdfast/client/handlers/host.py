@@ -53,12 +53,12 @@ class HandlerHost:
         self.handlers: list[Handler[Any, Any]] = []
         self._running = False
         self._task: object = None
-        #: Where it runs, or ran last.
+        #: The event loop of the current or the last run.
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
         self._runners: list[Runner] = []
         self._stopped = False
-        #: There was a signal.
+        #: The process has received Ctrl-C or SIGTERM.
         self._signalled = False
         #: A handler was replaced, so the runners end and start again.
         self._restarts = False
@@ -98,7 +98,7 @@ class HandlerHost:
         Raises:
             FailedPreconditionError: there are no handlers, or they run already.
             HoldfastError: a group could not be joined, or was lost for good; the others were stopped.
-            SystemExit, KeyboardInterrupt: a handler did; the others were stopped.
+            SystemExit, KeyboardInterrupt: a handler raised it; the others were stopped.
         """
         stop = partial(self.stop, grace)
         try:
@@ -165,7 +165,7 @@ class HandlerHost:
     def stop(self, grace: float) -> None:
         """Stop the handlers; running calls have ``grace`` seconds. If repeated, the earliest end counts.
 
-        Any thread may call it, that of a handler, say.
+        Any thread may call this method, including a handler's thread.
         """
         if self._running and self._loop is not None and threading.current_thread() is not self._thread:
             self._loop.call_soon_threadsafe(self.stop, grace)
@@ -209,7 +209,7 @@ class HandlerHost:
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             if not self._stopped and not self._restarts:
-                # One has failed, or the client is closed: the others end in order.
+                # A runner has failed or the client is closed, so the other runners stop gracefully.
                 self.stop(grace)
             await asyncio.wait(tasks)
         finally:

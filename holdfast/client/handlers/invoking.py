@@ -26,7 +26,7 @@ from holdfast.errors import (
     TransactionRefusedError,
 )
 
-#: A commit refused for one of these: the record is another member's, or settled.
+#: These errors of a commit mean that the record is settled, or belongs to another member.
 _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, TransactionRefusedError)
 
 #: Opens the transaction that records are handled in; its commit settles them.
@@ -39,7 +39,7 @@ class Invoking:
     """Calls a handler with jobs. To be made on the loop that the connection belongs to.
 
     Args:
-        transaction: None: what it returns settles its records.
+        transaction: opens a call's transaction. With None, the handler's return settles the records.
     """
 
     def __init__(
@@ -61,16 +61,15 @@ class Invoking:
         self._loop = asyncio.get_running_loop()
 
     async def call(self, job: Job, apart: Apart) -> None:
-        """Call a handler that is a coroutine function.
+        """Call a handler that is a coroutine function, and pass on its errors.
 
         Args:
-            apart: takes up the records it is not called with.
+            apart: collects the records that are left out of the call.
 
         Raises:
-            PayloadError: the only record's value is not what the handler takes.
-            CommitFailed, RecordTaken: of its transaction.
-            TypeError: it returned what has yet to be done.
-            BaseException: what it raised.
+            PayloadError: a single record's value does not fit the handler's type.
+            CommitFailed, RecordTaken: the transaction was not committed.
+            TypeError: the handler returned a generator.
         """
         if self._transaction is None and not self._batches:
             await self._done(await self._begin(self._values_of_one(job)))
@@ -90,7 +89,7 @@ class Invoking:
                         values = values._replace(transaction=transaction)
                         await self._done(await self._begin(values))
                 except HoldfastError:
-                    # It may have been of something else that the handler does.
+                    # If the transaction is still open, the error came from another call in the handler.
                     handled = not transaction.open
                     raise
                 handled = True
@@ -106,8 +105,8 @@ class Invoking:
 
         Raises:
             PayloadError: as for ``call``.
-            TypeError: it returned what has yet to be done.
-            BaseException: what it raised.
+            TypeError: the handler returned an awaitable or a generator.
+            BaseException: any error of the handler.
         """
         values, _ = self._values(job, apart)
         if values is None:
@@ -144,8 +143,8 @@ class Invoking:
         """Await a handler's result if it is awaitable, as in ``return save(order)`` without ``await``.
 
         Raises:
-            TypeError: it cannot be waited for.
-            BaseException: what it raised.
+            TypeError: the result is a generator.
+            BaseException: any error of the awaitable.
         """
         if returned is not None:
             self._check_done(await returned if inspect.isawaitable(returned) else returned)
@@ -173,7 +172,7 @@ class Invoking:
                 except PayloadError as error:
                     apart[each] = error
                     if self._in_order:
-                        break  # nothing is handled before what stands before it
+                        break  # Later records must not overtake the one that failed.
                     continue
                 handled.append(each.record)
             done.append(each.record)
@@ -199,6 +198,6 @@ class Invoking:
         return Context(self._handler.options.group, job, partial(self._extend, records), self._scope.state)
 
     def _extend(self, records: Sequence[Record], seconds: float) -> None:
-        check_delay(seconds, "seconds")  # here, where the handler hears of it
+        check_delay(seconds, "seconds")  # The check runs here, so that the handler gets the error.
         for record in records:
             self._loop.call_soon_threadsafe(self._connection.extend, record, seconds)

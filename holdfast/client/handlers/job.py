@@ -12,7 +12,7 @@ from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.model.types import Record
 
-#: What is handled in order, one at a time: (topic, partition), with the key or the offset behind it.
+#: Identifies records that are handled in order: (topic, partition), optionally followed by a key or offset.
 QueueId: TypeAlias = tuple[str | int | bytes, ...]
 
 
@@ -27,8 +27,8 @@ class Job:
     """Tracks a record from its delivery until it is settled. The first job of a batch stands for the call.
 
     Args:
-        most: records it may be called with, itself included.
-        since: monotonic seconds at which it came. While it runs, its call is measured from here.
+        most: the size of the largest batch that may contain the record.
+        since: the monotonic time of the record's arrival. A running call is measured from here.
     """
 
     __slots__ = (
@@ -55,29 +55,29 @@ class Job:
         self.queue_id = queue_id
         self.most = most
         self.since = since
-        #: Its place in the order of arrival.
+        #: The job's place in the order of arrival.
         self.number = 0
         #: The handler of the record's type, if the member has several.
         self.handler: AnyHandler | None = None
-        #: The others of its batch, in their order.
+        #: The other jobs of the batch that this job leads, in order.
         self.company: Sequence[Job] = ()
-        #: Monotonic seconds at which its time is over, then at which it is given up.
+        #: The monotonic time at which the call is cancelled or, once cancelled, abandoned.
         self.due: float | None = None
-        #: It was to end early.
+        #: The reason why the call was cancelled, if it was.
         self.why: Why | None = None
         #: The call has failed for a reason that lies in its record.
         self.is_refused = False
-        #: Taken away by the broker: there is nobody to tell.
+        #: The broker has taken the record back, so no outcome is reported.
         self.lost = False
-        #: Its partition goes to another member.
+        #: The record's partition is moving to another member.
         self.leaving = False
-        #: The broker has been told, though its call may not have ended.
+        #: The outcome has been reported, although the call may still run.
         self.told = False
         #: The record is settled without a call, because it is another group's.
         self.skip = False
         #: The record is a deletion, and the handler has got None for it.
         self.takes_deletion = False
-        #: The context of its call, with the span: what the log says of it belongs there.
+        #: The call's context, which ties log lines about the call to its span.
         self.within: Context | None = None
 
     @property
@@ -152,7 +152,7 @@ class Revoke(NamedTuple):
     """Tells the runner to let go of a partition that is idle, overdue or already gone."""
 
     partition: Partition
-    #: When it goes all the same, in monotonic seconds; None: it is gone.
+    #: The monotonic time at which the partition moves anyway, or None if it has moved.
     until: float | None
 
 
@@ -164,8 +164,8 @@ class Warn(NamedTuple):
     """Holds a warning for the log.
 
     Attributes:
-        records: that it is about.
-        call: theirs; None: they had none, or it is the one that ends now.
+        records: the records that the warning concerns.
+        call: the records' call, or None if they had no call or it is ending now.
     """
 
     text: str

@@ -1,4 +1,4 @@
-"""Warns of handlers that keep the event loop from turning, so that brokers take their records back."""
+"""Warns when a handler blocks the event loop for so long that brokers take its records back."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from holdfast.client.handlers.subscriber import Handler
 
 logger = logging.getLogger(__name__)
 
-#: The loop is asked so many times within the time that it may stand still.
+#: The loop is probed this many times per ack timeout.
 _ASKED = 10
-#: A handler is not named again before so many seconds are over: it may block with each record.
+#: Warnings about one handler are this far apart, because it may block on every record.
 _SILENCE_SECONDS = 60.0
 
 
 class LoopWatch:
-    """Asks an event loop from a thread of its own whether it turns. To be made on that loop.
+    """Probes an event loop from a separate thread. It must be created on that loop.
 
     Args:
-        handlers: of whose calls one may be to blame.
+        handlers: the handlers that a warning can name.
         limit: gives the seconds after which brokers take back the records of a silent member.
     """
 
@@ -38,9 +38,9 @@ class LoopWatch:
         self._over = threading.Event()
         self._answered = True
         self._asked = 0.0
-        #: Who was found to block the loop; empty: nobody is to be spoken of when it goes on.
+        #: The code that was reported as blocking the loop, or an empty string.
         self._blamed = ""
-        #: By name: until when it is not spoken of again.
+        #: For each name, the time until which further warnings are suppressed.
         self._named: dict[str, float] = {}
 
     def start(self) -> None:
@@ -60,9 +60,9 @@ class LoopWatch:
                 try:
                     self._loop.call_soon_threadsafe(self._answer)
                 except RuntimeError:
-                    return  # the loop is closed
+                    return  # The loop is closed.
                 continue
-            # Counted and not timed: a process that was frozen as a whole is to blame nobody.
+            # Probes are counted instead of timed, so that no handler is blamed if the whole process froze.
             unanswered += 1
             if unanswered == _ASKED:
                 self._blame()
@@ -106,7 +106,7 @@ class LoopWatch:
 def _code(function: Callable[..., Any]) -> CodeType | None:
     """Find the code that runs when a handler's function is called."""
     function = inspect.unwrap(function)
-    while hasattr(function, "func"):  # functools.partial
+    while hasattr(function, "func"):  # This unwraps functools.partial.
         function = function.func
     if not inspect.isroutine(function):
         function = type(function).__call__

@@ -1,6 +1,6 @@
 """Queues the records that are not begun: in order within a queue, one of each queue at a time.
 
-A batch is of several queues, one record of each, or of one queue that is a whole partition.
+A batch takes one record from each of several queues, or many from a queue that is a whole partition.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ class JobQueues:
     """Holds the waiting jobs. A queue is busy from when its first record is ready until ``free`` is called.
 
     Attributes:
-        by_partition: a queue is a whole partition: what is called together is of one queue.
+        by_partition: a queue is a whole partition, and each batch comes from one queue.
         waiting: records that are not begun.
     """
 
     def __init__(self, *, by_partition: bool = False) -> None:
         self.by_partition = by_partition
-        #: Busy queues, and what waits behind their first.
+        #: For each busy queue, the jobs that wait behind its first job.
         self._busy: dict[QueueId, deque[Job] | None] = {}
-        #: First of their queues, for want of a slot.
+        #: The jobs that are first in their queues, and wait only for a slot.
         self._ready: deque[Job] = deque()
-        #: What came of partitions that are not to be begun yet.
+        #: The jobs that are held back until their partition is opened.
         self._closed: dict[Partition, list[Job]] = {}
         self.waiting = self._added = self._hurried = 0
 
@@ -87,11 +87,11 @@ class JobQueues:
     def take_batch(self, size: int, wait: float, now: float) -> Job | None:
         """Take the next batch and return its first job; None if all batches may still wait to fill.
 
-        A batch that is as large as it may be waits for nothing, nor does one that was part of another.
+        A full batch does not wait, and neither does a part of a batch that was split.
 
         Args:
-            size: of a batch, at most.
-            wait: seconds each of them may wait for company.
+            size: the maximum number of records in a batch.
+            wait: the seconds that a record may wait for its batch to fill.
             now: monotonic seconds.
         """
         for job in self._ready if self.by_partition else list(self._ready)[:1]:

@@ -55,15 +55,15 @@ from holdfast.errors import (
 
 logger = logging.getLogger(__name__)
 
-#: Seconds between looks at what is due; only while something may be.
+#: The seconds between checks of deadlines, while any deadline is pending.
 SWEEP = 0.1
-#: Seconds a worker may go from record to record before it lets the loop turn: heartbeats depend on that.
+#: A worker task yields to the event loop after this many seconds, so that heartbeats are sent.
 _TURN = 0.01
-#: The same for replayed records, because a live record needs several turns to reach its handler.
+#: A replay yields sooner, because a live record needs several turns of the loop to reach its handler.
 _REPLAY_TURN = 0.0002
 #: The ``ack_timeout`` of a group whose definition names none.
 _ACK_TIMEOUT = 30.0
-#: Seconds a call that ignores its cancellation is waited for at the end, and brokers when all ends at once.
+#: The seconds to wait at the end for calls that ignore their cancellation, and for brokers after ``abort``.
 _LAST_WAIT = 1.0
 
 
@@ -74,7 +74,7 @@ class Runner:
 
     Args:
         transaction: needed by handlers of ``exactly_once`` groups.
-        timers: the time of timeouts, breakers and graces; None: the event loop's.
+        timers: the clock for timeouts, breakers and grace periods. The default is the event loop.
         links: see ``Spans``.
         join_replay: makes the runner of a named replay; None: this runner joins no replay.
         live: the runner of the live records, if this one runs a replay beside it.
@@ -85,7 +85,7 @@ class Runner:
         replays: joins and leaves the replays that the group offers.
 
     Raises:
-        InvalidArgumentError: it is needed and missing.
+        InvalidArgumentError: an exactly-once handler has no ``transaction``.
     """
 
     def __init__(
@@ -155,9 +155,9 @@ class Runner:
             spawn=self._spawn,
             committed=lambda: connection.committed,
         )
-        #: Of whoever made the runner: what one call sets is not for the next one, where that can be helped.
+        #: Calls run in copies of the creator's context, which keeps their variables apart where possible.
         self._context = copy_context()
-        #: Begun, for the next worker that is free.
+        #: The begun jobs that wait for a free worker task.
         self._begun: deque[Job] = deque()
         self._idle: deque[asyncio.Future[None]] = deque()
         self._workers: list[asyncio.Task[None]] = []
@@ -166,12 +166,12 @@ class Runner:
         self._main: asyncio.Task[Any] | None = None
         self._closing = False
         self._at_once = False
-        #: While the group is being left: how long that may take.
+        #: The timeout for leaving the group, which is set while the member leaves.
         self._leaving: asyncio.Timeout | None = None
         self._room = asyncio.Event()
         self._over = asyncio.Event()
         self._timer: Timer | None = None
-        #: When it is due, in monotonic seconds.
+        #: The monotonic time at which the timer fires.
         self._timer_at = math.inf
         self._failure: BaseException | None = None
         self.replays: Replaying | None = None
@@ -185,11 +185,11 @@ class Runner:
     async def run(self) -> None:
         """Handle records until ``stop``, then leave the group.
 
-        Cancelled, it gives everything back and leaves at once.
+        If this task is cancelled, the runner gives all records back and leaves at once.
 
         Raises:
             HoldfastError: the connection failed.
-            SystemExit, KeyboardInterrupt: a handler did.
+            SystemExit, KeyboardInterrupt: a handler raised it.
         """
         self._main = asyncio.current_task()
         reader = self._spawn(self._read())
@@ -203,7 +203,7 @@ class Runner:
             if self.replays is not None:
                 await self.replays.wait()
         except asyncio.CancelledError:
-            # The client may live on: a member that nobody runs would keep its partitions from all others.
+            # The client may stay open, and a member without a runner would keep its partitions forever.
             self.abort()
             await self._leave()
             if self.replays is not None:
@@ -331,7 +331,7 @@ class Runner:
             return
         except HoldfastError as error:
             self._fail(error)
-        # Nothing can be told any more: there is no sense in waiting for what runs.
+        # No outcome can be reported any more, so the running calls get no grace period.
         self.stop(0.0)
 
     def _deliver(self, records: list[Record]) -> None:
@@ -380,7 +380,7 @@ class Runner:
                     self._over.set()
         if self._core.room > 0:
             self._room.set()
-        # A batch that waits for company may have set the timer for much later.
+        # A batch that waits to be filled may have set the timer for much later.
         if (self._timer is None or self._batches) and self._core.watched:
             sweep = self._timers.time() + SWEEP
             if sweep < self._timer_at:
@@ -404,7 +404,7 @@ class Runner:
         connection = self._connection
         match verdict.outcome:
             case Outcome.ACK:
-                if not self._once:  # there, the commit has done it
+                if not self._once:  # In an exactly-once group, the commit has settled the record.
                     connection.ack(record)
             case Outcome.RETRY:
                 connection.nack(record, verdict.delay, verdict.error)
@@ -548,7 +548,7 @@ class Runner:
         try:
             await waiter
         except asyncio.CancelledError:
-            # One that came too late for its call is not meant for us.
+            # A cancellation that arrives after its call has ended must not stop the worker task.
             if self._torn_down(me):
                 raise
 

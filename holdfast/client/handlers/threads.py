@@ -10,11 +10,11 @@ from queue import SimpleQueue
 class Threads:
     """Runs calls in up to ``limit`` threads, started as they are needed.
 
-    Daemons, unlike those of an executor: a handler that hangs must not keep a process alive that has left
-    its groups. Not to be used by several threads.
+    Unlike an executor's threads, these are daemons, because a hung handler must not keep the process alive.
+    This class is not thread-safe.
 
     Args:
-        name: of the threads, with a number.
+        name: the prefix of the threads' names.
     """
 
     def __init__(self, limit: int, name: str) -> None:
@@ -43,4 +43,4 @@ class Threads:
                 return
             call()
             self._idle.release()
-            del call  # what it holds is free while the thread waits
+            del call  # The call's objects are freed while the thread waits.

@@ -1,13 +1,12 @@
 """Decides the outcome of a record whose call has ended, by its handler's options and its group.
 
-A call that was cancelled is judged by who cancelled it, not by what it raised: drivers of databases make
-errors of their own of a cancellation. When the program ends, or the record was taken away, the record is
-released, which costs no attempt. When its time was over, or anybody else cancelled it, it has failed. Others
-took every cancellation for a failure: FastStream (issue 2999), and Dapr, which nacked records into the
-dead-letter topic while it shut down (issue 9619).
+A cancelled call is judged by the cause of the cancellation, because database drivers turn cancellations into
+their own errors. If the program stops or the record was taken back, the record is released without a charge.
+A timeout or any other cancellation is a failure. FastStream (issue 2999) and Dapr (issue 9619) counted every
+cancellation as a failure, and Dapr therefore made dead letters during shutdown.
 
-A transaction that was refused, or that no broker answered to, releases its records, too: they are another
-member's, or it is nobody's fault.
+A refused or unanswered transaction also releases its records, because they belong to another member or are
+not at fault.
 """
 
 from __future__ import annotations
@@ -27,13 +26,11 @@ from holdfast.v1 import bus_pb2
 
 
 class Policy:
-    """Holds a group's rules for failed records.
-
-    What its handler leaves to the group is known once it has joined.
+    """Holds a group's rules for failed records. Rules that the handler omits are learned after joining.
 
     Attributes:
-        attempts: after so many a record is a dead letter; 0: never.
-        dead_letter: the topic of those; None: there is none.
+        attempts: the number of attempts after which a record becomes a dead letter. 0 means no limit.
+        dead_letter: the dead-letter topic, if there is one.
     """
 
     def __init__(self, options: Options) -> None:
@@ -52,14 +49,13 @@ class Verdicts:
     def __init__(self, options: Options) -> None:
         self._options = options
         self.policy = Policy(options)
-        #: Partitions that were said to have parked records nobody asked to park.
+        #: The partitions for which the warning about parking rejected records has been logged.
         self._said: set[Partition] = set()
 
     def of(self, job: Job, error: BaseException | None, *, stopping: bool) -> Verdict:
         """Return the verdict for a call that returned, or raised ``error``.
 
-        A call that was cancelled raises whatever its cancellation makes it raise: that is the record's
-        doing only if it says so.
+        A cancellation can cause any error, so only an explicit verdict overrides the cancellation's cause.
         """
         return DONE if error is None else traced(self._of_error(job, error, stopping=stopping), error)
 
@@ -89,7 +85,7 @@ class Verdicts:
     def unsure(self, job: Job, error: BaseException) -> bool:
         """Tell whether a batch failed without showing which record is at fault.
 
-        What may be handled at most once is not called again, and all of it has failed.
+        An at-most-once batch is never retried, so all its records count as failed.
         """
         if not job.company or self._options.settled_before:
             return False

@@ -1,9 +1,7 @@
-"""Takes records, and decides what leaves when. No I/O, no clock of its own.
+"""Collects records into batches, and decides when each batch is sent. No I/O, no clock of its own.
 
-Records go into the open batch of their partition; a batch is encoded into
-one batch when it leaves. Per partition, batches leave, are repeated and are
-acknowledged strictly in order; that and the sequence numbers make a repeated
-batch harmless.
+A record joins its partition's open batch, which is encoded when it is sent. A partition's batches are sent,
+retried and acknowledged strictly in order. This order and the sequence numbers make a retry harmless.
 """
 
 from __future__ import annotations
@@ -41,15 +39,15 @@ _MAX_REQUEST_BYTES = 4 << 20
 #: next, which one large request would not allow.
 _MAX_REQUEST_BATCHES = 256
 
-#: What does not fit a message, whatever brokers are set to.
+#: A larger record does not fit into a gRPC message, whatever the brokers' limits are.
 _MAX_RECORD_BYTES = 60 << 20
 
-#: Batches are delivered whole: one of very many small records would be sent several times over to a
-#: consumer that takes them a thousand at a time.
+#: Brokers deliver whole batches, so a larger batch would be sent many times to a consumer that takes a
+#: thousand records at a time.
 MAX_RECORDS = 4096
 
-#: A batch of ``publish_many`` that holds so much waits for no more: what an entry, a batch and an
-#: acknowledgement cost beside it is little.
+#: A batch of ``publish_many`` is closed at this size, because the fixed costs of an entry, a batch and an
+#: acknowledgement are then small in comparison.
 _WELL_FILLED = 64 << 10
 
 _hash_key = xxhash.xxh64_intdigest
@@ -61,13 +59,13 @@ _Piece = tuple[list[int], _Pick, Sequence[bytes], int]
 
 
 class Batcher(Settlement):
-    """All topics of one producer.
+    """Batches the records of all topics of one producer.
 
     Args:
         on_work: called with a topic that had nothing to send and now has; sets ``armed``.
         on_full: called with a topic that has a full batch.
-        on_lost: called with the error of records nobody waits for one by one.
-        priority: of all requests, as on the wire; 0: that of their topics.
+        on_lost: called with the error of failed records that no caller awaits.
+        priority: the wire value for all requests. With 0, each topic's own priority applies.
         on_settled: see ``Settlement``.
         traced: tell brokers which records belong to traces that are sampled.
     """
@@ -90,7 +88,7 @@ class Batcher(Settlement):
     ) -> None:
         super().__init__(buffer, compression, on_lost, on_settled)
         self._priority: Any = int(priority)
-        #: Topics whose records have no priority but theirs.
+        #: Requests for these topics name no priority, so that the topic's own priority applies.
         self.go_by_topic: set[str] = set()
         self._traced = traced
         self._producer_id = producer_id
@@ -102,18 +100,14 @@ class Batcher(Settlement):
         self._numbers = 0
         #: The next request is the first one after a refusal, in the same stream.
         self.resumes = False
-        #: Those of the last record, and their size: within a span of the program all have the same.
+        #: The size of the last headers is cached, because records within one span share their headers.
         self._sized: Headers = ()
         self._headers_size = 0
 
     # -- taking records ----------------------------------------------------------
 
     def topic(self, name: str) -> TopicQueue:
-        """The topic's queue.
-
-        Raises:
-            InvalidArgumentError: no name.
-        """
+        """Return a topic's queue, or raise ``InvalidArgumentError`` if the name is empty or no string."""
         topic = self.topics.get(name)
         if topic is None:
             if not isinstance(name, str) or not name:
@@ -131,11 +125,11 @@ class Batcher(Settlement):
         future: AckFuture | None,
         timeout: float,
     ) -> None:
-        """Take one record.
+        """Add a record to the open batch of its partition.
 
         Raises:
             OverloadedError: ``max_buffered_bytes`` are waiting already.
-            RecordTooLargeError: over the limit the topic is known to have.
+            RecordTooLargeError: the record exceeds the topic's known limit.
         """
         topic = self.topics.get(name) or self.topic(name)
         size = len(value) + len(key) + RECORD_OVERHEAD
@@ -159,7 +153,7 @@ class Batcher(Settlement):
             batch = self._next_batch(queue, size, timeout, keyed=bool(key))
         buffer.used += size
         batch.size += size
-        # Not a method of PublishBatch: this line is run for every record there is.
+        # This code runs for every record, so it is inlined instead of being a method of PublishBatch.
         if future is not None:
             if batch.futures is None:
                 batch.futures = [None] * len(batch.values)
@@ -175,7 +169,7 @@ class Batcher(Settlement):
             self._on_work(topic)
 
     def _next_batch(self, queue: PartitionQueue, size: int, timeout: float, *, keyed: bool) -> PublishBatch:
-        """An open batch with room, when the queue's present one has none."""
+        """Close the queue's open batch, and return a batch with room for the record."""
         topic = queue.topic
         if queue.open is not None:
             queue.close()
@@ -208,10 +202,10 @@ class Batcher(Settlement):
         delivery: Delivery,
         at: int,
     ) -> None:
-        """Take many records of a call, from its ``at``-th on; the topic's partitions must be known.
+        """Add a call's records from its index ``at`` on. The topic's partitions must be known.
 
-        ``headers`` go onto every record. Those with a key join what their partition's open batch holds:
-        over many partitions a call alone makes small batches.
+        Every record gets ``headers``. Records with keys join their partition's open batch, because a single
+        call that spreads over many partitions would make small batches.
         """
         overhead = RECORD_OVERHEAD + (_size_of(headers) if headers else 0)
         if keys is None:
@@ -251,13 +245,13 @@ class Batcher(Settlement):
         return [_piece(values, rows[start : start + step]) for start in range(0, count, step)]
 
     def whole_batches(self, values: Sequence[bytes], size: int) -> int:
-        """How many of these records are about ``size`` bytes in whole batches, at least one of them."""
+        """Return how many records make about ``size`` bytes of whole batches, and at least one batch."""
         average = _average(values)
         step = self._fitting(average)
         return step * max(1, size // (step * average))
 
     def _fitting(self, average: int) -> int:
-        """How many records of this size make a batch."""
+        """Return how many records of this average size fill a batch."""
         return max(1, min(MAX_RECORDS, self._batch_bytes // average))
 
     def _take(
@@ -272,7 +266,7 @@ class Batcher(Settlement):
         delivery: Delivery,
         at: int,
     ) -> bool:
-        """Put records of ``size`` bytes into the open batch, or a new one; True when one is full."""
+        """Add records of ``size`` bytes to the open batch or a new one; return whether a batch is full."""
         full = False
         batch = queue.open
         if batch is not None and (
@@ -294,15 +288,15 @@ class Batcher(Settlement):
         return full
 
     def _alert(self, topic: TopicQueue, *, full: bool) -> None:
-        """Records were taken."""
+        """Tell the producer that a topic has new records."""
         if not topic.armed:
             self._on_work(topic)
-        # With a request under way, work alone waits for linger; a full batch does not.
+        # While a request is in flight, only a full batch is sent before the linger time ends.
         if full and not topic.hurried:
             self._on_full(topic)
 
     def route(self, topic: TopicQueue, partitions: int, max_record_bytes: int) -> None:
-        """The topic's partitions are known: records that waited for that go to theirs."""
+        """Create a topic's partition queues, and move the records that waited for the lookup into them."""
         topic.partitions = partitions
         topic.max_record_bytes = max_record_bytes
         topic.queues = [PartitionQueue(topic, number) for number in range(partitions)]
@@ -311,7 +305,7 @@ class Batcher(Settlement):
             self._reroute(topic, batch)
 
     def hand_over(self, topic: TopicQueue, other: Batcher) -> None:
-        """Give records to another batcher that wait for the topic to be known; none has been sent."""
+        """Give another batcher the unsent records that wait for the topic's lookup."""
         for batch in self._take_unrouted(topic):
             other._reroute(other.topic(topic.name), batch)
 
@@ -327,7 +321,7 @@ class Batcher(Settlement):
     def _reroute(self, topic: TopicQueue, batch: PublishBatch) -> None:
         futures = batch.futures or repeat(None)
         rows = zip(batch.values, batch.keys, batch.times, futures, strict=False)
-        bound, self.buffer.capacity = self.buffer.capacity, 1 << 62  # they were let in before
+        bound, self.buffer.capacity = self.buffer.capacity, 1 << 62  # The records are already admitted.
         for index, (value, key, time_us, future) in enumerate(rows):
             try:
                 self.add(topic.name, value, key, time_us, batch.headers.get(index), future, batch.timeout)
@@ -341,13 +335,11 @@ class Batcher(Settlement):
     # -- sending -----------------------------------------------------------------
 
     def ready(self, topic: TopicQueue) -> bool:
-        """Whether something should leave now.
+        """Tell whether a request for the topic should be sent now.
 
-        With nothing under way, everything. Else full batches, and small ones
-        when linger is over and not more than one request is on its way:
-        under load, waiting for an answer makes better batches than haste.
-        More small batches than one request holds wait for all answers.
-        Once they leave, their requests follow each other at once.
+        With no request in flight, any batch is sent. Otherwise a small batch waits until the linger time is
+        over and at most one request is in flight, because waiting makes larger batches under load. If the
+        small batches need several requests, they wait for all answers, and are then sent without a pause.
         """
         if self.refused or topic.in_flight >= self._max_in_flight:
             return False
@@ -360,7 +352,7 @@ class Batcher(Settlement):
         return any(queue.waiting for queue in topic.pending)
 
     def next_request(self, topic: TopicQueue) -> Request | None:
-        """Take the next batches of the topic, at most one per partition; None when none may leave."""
+        """Build a request with at most one batch per partition; return None if no batch may be sent."""
         batches: list[PublishBatch] = []
         size = 0
         emptied: list[PartitionQueue] = []
@@ -370,7 +362,7 @@ class Batcher(Settlement):
             if len(batches) == _MAX_REQUEST_BATCHES:
                 break
             if batches and size + queue.first_size() > _MAX_REQUEST_BYTES:
-                continue  # it stays open for more
+                continue  # The batch stays open for more records.
             batch = self._leaving(queue)
             if batch is None:
                 emptied.append(queue)
@@ -396,7 +388,7 @@ class Batcher(Settlement):
             topic.pending.pop(queue, None)
         for batch in batches:
             if batch.queue in topic.pending:
-                # To the back, so that a small request bound serves all in turn.
+                # The queue moves to the back, so that partitions take turns when requests are full.
                 del topic.pending[batch.queue]
                 topic.pending[batch.queue] = None
         if not topic.pending:
@@ -410,7 +402,7 @@ class Batcher(Settlement):
         return request
 
     def _leaving(self, queue: PartitionQueue) -> PublishBatch | None:
-        """The queue's next batch, encoded; those that cannot be are given up."""
+        """Encode and return the queue's next batch. Fail any batch that cannot be encoded."""
         while True:
             if not queue.waiting:
                 if queue.open is None:
@@ -439,7 +431,7 @@ class Batcher(Settlement):
         queue.in_flight.append(batch)
 
     def message(self, request: Request) -> bytes:
-        """The request on the wire, put together by hand: a message class copies the batches four times."""
+        """Serialise a request by hand, because a protobuf message would copy the batches four times."""
         topic = request.topic.name.encode()
         parts = [b"\x0a", varint(len(topic)), topic]
         for batch in request.batches:
@@ -487,7 +479,7 @@ def _average(values: Sequence[bytes]) -> int:
 
 
 def _spread(keys: Sequence[bytes], partitions: int, keyless: int) -> dict[int, list[int]]:
-    """The indexes of the records by partition, in order."""
+    """Return the ascending indexes of each partition's records."""
     rows: defaultdict[int, list[int]] = defaultdict(list)
     for index, key in enumerate(keys):
         rows[_hash_key(key) % partitions if key else keyless].append(index)

@@ -1,4 +1,4 @@
-"""Batches of records, and the queues they stand in. No I/O, no clock."""
+"""Defines a producer's batches and their queues. No I/O, no clock."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from holdfast.errors import HoldfastError, SchemaError
 from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_parts
 from holdfast.v1 import bus_pb2
 
-#: What a waiting record costs beside its key and value, roughly.
+#: The approximate bytes that a buffered record needs in addition to its key and value.
 RECORD_OVERHEAD = 64
 
 _make_ack = partial(tuple.__new__, Ack)
@@ -27,7 +27,7 @@ AckFuture = asyncio.Future[Ack]
 
 
 class Delivery:
-    """The records of one call of ``publish_many``, in whatever batches they travel.
+    """Tracks the records of one call of ``publish_many`` across their batches.
 
     ``future`` resolves when all are settled: to their acknowledgements, ordered by the first
     record of each, or to the first error there was. A ``SchemaError`` yields to any other error,
@@ -38,21 +38,21 @@ class Delivery:
 
     def __init__(self, count: int, future: asyncio.Future[list[BatchAck]]) -> None:
         self.future = future
-        #: Records not settled.
+        #: The number of records that are not settled.
         self.left = count
         self._acks: list[tuple[int, BatchAck]] = []
         self._error: HoldfastError | None = None
         self._failed = 0
 
     def acknowledge(self, at: int, ack: BatchAck) -> None:
-        """These records, the first of which was the call's ``at``-th, are stored."""
+        """Note that records are stored. ``at`` is the index of the first one within the call."""
         self._acks.append((at, ack))
         self.left -= ack.count
         if not self.left:
             self._finish()
 
     def fail(self, count: int, error: HoldfastError) -> None:
-        """So many records are not stored, or nobody knows."""
+        """Note that ``count`` records have failed, or that their outcome is unknown."""
         if self._error is None or (
             isinstance(self._error, SchemaError) and not isinstance(error, SchemaError)
         ):
@@ -84,7 +84,7 @@ Share = tuple[Delivery, int, int, int]
 
 
 class PublishBatch:
-    """Records of one partition that travel together."""
+    """Holds records of one partition that are sent together."""
 
     __slots__ = (
         "alone",
@@ -120,31 +120,31 @@ class PublishBatch:
         self.values: list[bytes] = []
         self.keys: list[bytes] = []
         self.times: list[int] = []
-        #: Sparse: by index within the batch.
+        #: The headers of the records that have any, by index within the batch.
         self.headers: dict[int, Headers] = {}
-        #: One per record once a record brought one.
+        #: One entry per record, or None while no record has a future.
         self.futures: list[AckFuture | None] | None = None
-        #: Of calls that wait for many records, in order.
+        #: The runs of records that calls of ``publish_many`` wait for, in order.
         self.shares: list[Share] = []
-        #: Told when the batch is settled, well or not.
+        #: These futures resolve when the batch is stored or fails.
         self.watchers: list[asyncio.Future[None]] = []
         self.size = 0
         self.count = 0
         #: The serialised batch, in parts; empty before it is made and after it was settled.
         self.data: tuple[bytes, ...] = ()
-        #: -1 until the batch first leaves.
+        #: The value is -1 until the batch is first sent.
         self.base_sequence = -1
         self.epoch = 0
         self.uncertain = False
         #: If not 0, the batch may be stored only under this revision of the topic's schema.
         self.schema_revision = 0
-        #: It waited when the cluster's history changed, so a gap before it is expected.
+        #: The batch waited while the cluster's history changed, so a sequence gap before it is expected.
         self.outlived_history = False
         self.settled = False
-        #: Travels without batches of other partitions, to find which one is refused.
+        #: The batch is sent in its own request, to find out which batch the broker refuses.
         self.alone = False
         self.restarts = 0
-        #: Contexts of records in traces that are sampled, for the broker; once the batch is made.
+        #: The trace contexts of sampled records, which ``encode`` collects for the broker.
         self.traces: list[bus_pb2.RecordTrace] = []
 
     def extend(
@@ -156,7 +156,7 @@ class PublishBatch:
         delivery: Delivery,
         at: int,
     ) -> None:
-        """Take these records of a call, from its ``at``-th on; ``headers`` go onto each."""
+        """Append a call's records from its index ``at`` on, each with ``headers``."""
         first, count = len(self.values), len(values)
         if headers:
             self.headers.update(dict.fromkeys(range(first, first + count), headers))
@@ -174,7 +174,7 @@ class PublishBatch:
         shares.append((delivery, first, count, at))
 
     def watch(self, new_future: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
-        """Resolves when the batch is settled, well or not."""
+        """Return a future that resolves when the batch is stored or fails."""
         future = new_future()
         self.watchers.append(future)
         return future
@@ -187,10 +187,10 @@ class PublishBatch:
                 watcher.set_result(None)
 
     def encode(self, compression: Compression, *, traced: bool = False) -> None:
-        """Make the batch; the columns are let go.
+        """Serialise the batch, and free its columns.
 
         Args:
-            traced: the program traces: look for the contexts of its records.
+            traced: collect the records' trace contexts.
 
         Raises:
             MalformedBatchError: a record does not fit the wire.
@@ -219,7 +219,7 @@ class PublishBatch:
         self.shares = []
 
     def fail(self, error: HoldfastError) -> bool:
-        """Give up. False when records had nobody who would hear of it."""
+        """Fail all records; return False if any of them has no caller that receives the error."""
         self._settle()
         told = 0
         for future in self.futures or ():
@@ -235,10 +235,9 @@ class PublishBatch:
         return told == (self.count or len(self.values))
 
     def halves(self, compression: Compression) -> list[PublishBatch]:
-        """Two batches of the same records and sequences; they take over who waits for this one.
+        """Split the batch into halves that keep its sequences and take over its futures.
 
-        Should the whole have been stored after all, the broker knows the
-        halves as parts of it.
+        If the whole batch was stored after all, the broker recognises the halves as duplicates.
         """
         columns = decode_batch(b"".join(self.data))
         middle = self.count // 2
@@ -257,7 +256,7 @@ class PublishBatch:
     def separate(self, indexes: Sequence[int], compression: Compression) -> list[PublishBatch]:
         """Return a batch for each record at these ascending indexes, then one for all others, if any.
 
-        The new batches have no sequences, and take over who waits for this one.
+        The new batches have no sequences, and take over this batch's futures.
         """
         columns = decode_batch(b"".join(self.data))
         parts = [self._part(columns, [range(index, index + 1)], Compression.NONE) for index in indexes]
@@ -293,7 +292,7 @@ class PublishBatch:
 
 
 class PartitionQueue:
-    """The batches of one partition: open, waiting to leave, under way."""
+    """Holds the open, waiting and in-flight batches of one partition."""
 
     __slots__ = ("epoch", "field", "in_flight", "next_sequence", "number", "open", "topic", "waiting")
 
@@ -309,25 +308,25 @@ class PartitionQueue:
         self.next_sequence = 0
 
     def batches(self) -> Iterator[PublishBatch]:
-        """All of them, in order."""
+        """Yield all batches, oldest first."""
         yield from self.in_flight
         yield from self.waiting
         if self.open is not None:
             yield self.open
 
     def first_size(self) -> int:
-        """Of the batch that is next to leave; 0: there is none."""
+        """Return the size of the next batch to send, or 0 if there is none."""
         batch = self.waiting[0] if self.waiting else self.open
         return 0 if batch is None else batch.size
 
     def close(self) -> None:
-        """Let nothing more into the open batch."""
+        """Move the open batch to the waiting ones, so that it takes no more records."""
         if self.open is not None:
             self.waiting.append(self.open)
             self.open = None
 
     def drop(self, batch: PublishBatch) -> None:
-        """Take a batch out, wherever it stands."""
+        """Remove a batch, whether it is open, waiting or in flight."""
         if self.open is batch:
             self.open = None
         elif batch in self.waiting:
@@ -341,13 +340,13 @@ class PartitionQueue:
         self.in_flight.clear()
 
     def behind(self, batch: PublishBatch) -> list[PublishBatch]:
-        """The batches that follow this one."""
+        """Return the batches that follow ``batch``."""
         batches = list(self.batches())
         return batches[batches.index(batch) + 1 :]
 
     def new_epoch(self, batches: Sequence[PublishBatch]) -> None:
-        """Number these, the last ones of the queue, anew; those before them keep their sequences."""
-        # Higher than that of any partition of the topic: see `join_epoch`.
+        """Begin a new epoch for the queue's last ``batches``. Earlier batches keep their sequences."""
+        # The epoch exceeds that of every partition of the topic, so that all can adopt it in `join_epoch`.
         self.topic.epoch += 1
         self.epoch = self.topic.epoch
         self.next_sequence = 0
@@ -355,36 +354,36 @@ class PartitionQueue:
             batch.base_sequence = -1
 
     def join_epoch(self) -> None:
-        """Go over to the topic's epoch once nothing older is left: batches of one epoch travel together."""
+        """Adopt the topic's epoch once no older batch is left, because a request has only one epoch."""
         if self.epoch < self.topic.epoch and not self.in_flight and self.waiting[0].base_sequence < 0:
             self.epoch = self.topic.epoch
             self.next_sequence = 0
 
     def may_leave(self, batch: PublishBatch) -> bool:
-        """Whether the first batch may follow those under way.
+        """Tell whether the first waiting batch may be sent behind those in flight.
 
-        A new epoch fences the one before: it has to wait until that is done.
+        A new epoch fences the previous one, so it must wait until that epoch's batches are settled.
         """
         return not self.in_flight or self.in_flight[-1].epoch == next_epoch(batch)
 
 
 @dataclass(eq=False, slots=True)
 class Request:
-    """Batches that travel in one PublishRequest: one log entry, all or none."""
+    """Holds the batches of one PublishRequest, which are stored atomically in one log entry."""
 
     number: int
     topic: TopicQueue
     batches: list[PublishBatch]
-    #: Set when the broker refused it.
+    #: The broker's reason, if it refused the request.
     error: HoldfastError | None = None
-    #: It was refused early, and the broker goes on with its stream.
+    #: The broker refused the request early, and keeps the stream open.
     may_resume: bool = False
-    #: The records for which the topic's schema has refused it.
+    #: The records that violate the topic's schema.
     invalid_records: Sequence[bus_pb2.InvalidRecord] = ()
 
 
 class TopicQueue:
-    """The partitions of one topic. Until their number is known, all records wait in ``unrouted``."""
+    """Holds a topic's partition queues. Until their number is known, all records wait in ``unrouted``."""
 
     __slots__ = (
         "armed",
@@ -404,23 +403,23 @@ class TopicQueue:
 
     def __init__(self, name: str, epoch: int = 0) -> None:
         self.name = name
-        #: The highest one of its partitions.
+        #: The highest epoch among the topic's partitions.
         self.epoch = epoch
         self.partitions = 0
         self.max_record_bytes = 0
         self.queues: list[PartitionQueue] = []
         self.unrouted = PartitionQueue(self, -1)
-        #: Takes the keyless records until its batch leaves.
+        #: Records without a key go to this queue until its open batch is closed.
         self.sticky = self.unrouted
-        #: Requests under way.
+        #: The number of requests in flight.
         self.in_flight = 0
         #: Queues that hold something to send, oldest first.
         self.pending: dict[PartitionQueue, None] = {}
-        #: Somebody will look at this topic; true whenever it holds something to send.
+        #: The producer will check this topic without another call of ``on_work``.
         self.armed = False
-        #: A look is scheduled for this turn of the event loop.
+        #: The producer has scheduled a check of this topic with ``call_soon``.
         self.hurried = False
-        #: Linger is over: what is here leaves as soon as there is room.
+        #: The linger time is over, so small batches may be sent too.
         self.due = False
         #: The number of partitions whose batches were ready, but too many for the last request.
         self.left_over = 0
@@ -436,12 +435,12 @@ class TopicQueue:
 
 
 def next_epoch(batch: PublishBatch) -> int:
-    """The epoch the batch leaves under."""
+    """Return the epoch under which the batch will be sent."""
     return batch.epoch if batch.base_sequence >= 0 else batch.queue.epoch
 
 
 def _cut_shares(shares: Sequence[Share], start: int, stop: int) -> list[Share]:
-    """What of them lies within these records of their batch."""
+    """Return the parts of the shares between the batch's indexes ``start`` and ``stop``."""
     parts: list[Share] = []
     for delivery, first, records, at in shares:
         begin, end = max(first, start), min(first + records, stop)
