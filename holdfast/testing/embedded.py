@@ -36,7 +36,7 @@ async def embedded_broker(
 
     Args:
         data_dir: the data directory. The default is a temporary directory that is removed at the end.
-        settings: settings to override, such as ``{"limits.max_topics": 5}``.
+        settings: settings to override, such as ``{"limits.max_headers": 5}``.
 
     Raises:
         DataDirectoryError: the directory is in use, or holds something else.
