@@ -1,5 +1,5 @@
 # Alert rules for one Holdfast cluster, scraped as the job "holdfast". Adjust the thresholds to your load.
-# docs/operate/alerts.md says what to do about each alert.
+# docs/operate/on-call.md says what to do about each alert.
 groups:
   - name: holdfast
     rules:

@@ -5,8 +5,8 @@ from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
-#: The index itself, and the address that configuration files of release 0.3 point to.
-NOT_LISTED = {"README.md", "security.md"}
+#: The index itself, and the addresses that configuration files of earlier releases point to.
+NOT_LISTED = {"README.md", "security.md", "operate/alerts.md"}
 
 
 def test_every_page_is_in_the_index():

@@ -1,6 +1,8 @@
 """The generated reference pages are current and complete."""
 
 import inspect
+import json
+import re
 from pathlib import Path
 
 import pytest
@@ -8,6 +10,8 @@ import typer.main
 
 import holdfast
 from holdfast.cli.app import app
+from holdfast.rpc.settings import load
+from holdfast.testing import embedded_broker
 from scripts import reference
 from scripts.reference import markdown, subjects
 
@@ -50,3 +54,8 @@ def test_each_inbox_shows_the_arguments_of_its_constructor():
         entry = text.partition(f"\n## {name}\n")[2].partition("\n### ")[0]
         assert f"class {name}(" in entry
         assert "* `keep`: " in entry
+
+
+def test_a_broker_accepts_the_example_settings_of_an_embedded_broker():
+    example = re.search(r"``(\{.*\})``", embedded_broker.__doc__)[1]
+    assert load(env={}, overrides=json.loads(example)) != load(env={})

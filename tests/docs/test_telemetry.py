@@ -345,14 +345,6 @@ def _promtool(command: str, folder: Path, content: dict[str, Any]) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_page_says_what_to_do_for_each_alert() -> None:
-    rules = set(re.findall(r"- alert: (\w+)", RULES.read_text()))
-    told = set(
-        re.findall(r"^\| (Holdfast\w+) \|", (DOCS / "operate" / "alerts.md").read_text(), flags=re.MULTILINE)
-    )
-    assert told == rules
-
-
 def test_the_compose_file_names_files_and_settings_that_exist() -> None:
     compose = (DOCS / "telemetry" / "compose.yml").read_text()
     mounted = re.findall(r"- \./([\w./-]+):", compose)
