@@ -12,7 +12,7 @@ SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase
   tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all screenshots demo sim sim-sabotages drill drills test test-slow test-secure check types types-macos types-windows format generate proto bench compose-test soak clean
+.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-slow test-secure check types types-macos types-windows format generate proto bench compose-test soak clean
 
 LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -75,6 +75,9 @@ generate: proto ## regenerate holdfast/v1, the calls of the sync client, and doc
 
 proto: $(READY) ### regenerate holdfast/v1 from proto/
 	$(BIN)/python scripts/proto.py
+
+docs: $(READY) ## build the manual as a site with search, in build/manual/site (needs npm)
+	@$(BIN)/python -m scripts.manual
 
 screenshots: $(READY) ### renew the console's screenshots in the README and the docs (needs Chromium; 2 minutes)
 	@$(BIN)/python scripts/screenshots.py
