@@ -16,7 +16,7 @@ import msgspec
 import xxhash
 from msgspec.structs import replace
 
-from holdfast.cluster.state.names import MAX_NAME, check_name
+from holdfast.cluster.names import MAX_NAME, check_name
 from holdfast.conditions import Condition
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.v1 import bus_pb2

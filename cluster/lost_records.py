@@ -11,6 +11,7 @@ from holdfast.cluster.recovery import apply_rest
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
 from holdfast.storage import archive, delayed, erasures, journal, partitions, rewrites, topics
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
@@ -52,7 +53,7 @@ class LostRecords:
                 if not row.is_hole:
                     yield from self._records_of(row)
 
-    def _records_of(self, row: partitions.IndexRow) -> Iterator[records_pb2.Record]:
+    def _records_of(self, row: IndexRow) -> Iterator[records_pb2.Record]:
         batch = decode_batch(partitions.read_batch(self._reader, row, verify=True))
         for at in range(row.count):
             if not row.is_removed(row.base_offset + at):
@@ -67,7 +68,7 @@ class LostRecords:
                     append_time_us=row.append_time_us,
                 )
 
-    def describe(self, chunk: archive.ChunkRow) -> str:
+    def describe(self, chunk: ChunkRow) -> str:
         """Name a chunk's offsets, and say if the standby got some of its records."""
         topic = topics.read(self._w, chunk.topic_id)
         offsets = chunk.describe(topic.name if topic else "")

@@ -22,9 +22,9 @@ from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.route_view import find_route
 from holdfast.cluster.state.seek import REDRIVES_SINCE_LEVEL
 from holdfast.cluster.topic_schema import SchemaSource, load_schema
-from holdfast.common.deletions import is_deletion, judge_deletion
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
+from holdfast.conditions.deletions import is_deletion, judge_deletion
 from holdfast.errors import FailedPreconditionError, RecordTooLargeError, RedriveLoopError, UnknownTopicError
 from holdfast.records import BatchLimits
 from holdfast.storage import groups, topics

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from holdfast.cluster.state.schemas import read_schema
-from holdfast.common.deletions import is_deletion
+from holdfast.conditions.deletions import is_deletion
 from holdfast.errors import SchemaError
 from holdfast.schemas.cost import MAX_STEPS
 from holdfast.schemas.validator import Violation, validator_of

@@ -23,9 +23,9 @@ import zstandard
 from google.protobuf.message import DecodeError, EncodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from holdfast.common.header_column import HeaderColumn, encode_headers
-from holdfast.common.header_column import Headers as Headers  # noqa: PLC0414  (others import it from here)
-from holdfast.common.wire_format import OpenBatch, ValueColumn, find_values, join_values, open_batch, varint
+from holdfast.codec.header_column import HeaderColumn, encode_headers
+from holdfast.codec.header_column import Headers as Headers  # noqa: PLC0414  (others import it from here)
+from holdfast.codec.wire_format import OpenBatch, ValueColumn, find_values, join_values, open_batch, varint
 from holdfast.errors import CorruptBatchError, MalformedBatchError, RecordTooLargeError
 from holdfast.headers import MAX_OWN_BYTES, MAX_OWN_HEADERS, OWN
 from holdfast.v1 import records_pb2

@@ -15,10 +15,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from holdfast.backup.targets import open_target
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
+from holdfast.file_stores.targets import open_target
 
 RECORDS = 100
 SETTLED = 40

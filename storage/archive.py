@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from holdfast.errors import StorageError, UnavailableError
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import ChunkSource, Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
@@ -35,49 +36,6 @@ _OBJECT_ROW = struct.Struct(">IqBII")  # The salt follows if it is flagged, and 
 _OPEN, _SALTED = 1, 2
 SALT_BYTES = 8
 _TOTALS_ROW = struct.Struct(">QQQ")
-
-
-class ChunkRow(msgspec.Struct, frozen=True, gc=False):
-    """Says where a chunk lies, and sums up its index rows."""
-
-    topic_id: int
-    partition: int
-    base_offset: int
-    next_offset: int
-    object_number: int
-    position: int
-    length: int  # The compressed length within the object.
-    check: bytes  # The XXH3-128 of the compressed bytes.
-    batches: int
-    size: int  # The sum of the batches' lengths.
-    removed: int  # The number of records that compaction or an erasure has removed.
-    first_append_us: int
-    last_append_us: int
-    min_timestamp_us: int
-    max_timestamp_us: int
-    running_max_timestamp_us: int
-    first_appended_at: int
-    last_appended_at: int
-    changed_at: int
-    digest_before: bytes
-
-    @property
-    def records(self) -> int:
-        """Return the number of records that are left."""
-        return self.next_offset - self.base_offset - self.removed
-
-    @property
-    def is_gap(self) -> bool:
-        """Tell whether the records were lost and given up."""
-        return not self.length
-
-    def __str__(self) -> str:
-        return self.describe()
-
-    def describe(self, topic_name: str = "") -> str:
-        """Name the chunk's records. The topic's id stands in for a name that is not given."""
-        offsets = f"offsets {self.base_offset} to {self.next_offset - 1}"
-        return f"topic {topic_name or self.topic_id!r} partition {self.partition} {offsets}"
 
 
 class ObjectRow(msgspec.Struct, frozen=True, gc=False):

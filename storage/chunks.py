@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from holdfast.errors import StorageError
 from holdfast.storage import bits
-from holdfast.storage.archive import ChunkRow, ObjectRow, chunk_at
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.archive import ObjectRow, chunk_at
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
 
 _VERSION = 1

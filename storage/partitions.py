@@ -27,7 +27,8 @@ from google.protobuf.message import DecodeError
 
 from holdfast.errors import StorageError
 from holdfast.storage import archive, bits, compactions, journal, references
-from holdfast.storage.archive import ChunkRow, NotLoadedError
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.batch_rows import ChunkRow, IndexRow, _Bytes
 from holdfast.storage.damage import DamagedRowError, damaged_row
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import records_pb2
@@ -64,8 +65,6 @@ _CHECK_MASK = (1 << 64) - 1
 # Python 3.11 is slow to look up a member of an enum, and every batch needs these.
 _INDEX, _JOURNAL, _PARTITIONS = Table.INDEX, Table.JOURNAL, Table.PARTITIONS
 
-_Bytes = bytes  # PartitionState has a field of that name
-
 
 class Rewrites(msgspec.Struct, frozen=True, gc=False):
     """Sums up the rewrites of a partition's batches."""
@@ -96,62 +95,6 @@ class PartitionState(msgspec.Struct, frozen=True, gc=False):
     trimmed_at: int = 0
     rewrites: Rewrites = Rewrites()
     trimmed_times: TrimmedTimes | None = None  # None: retention has removed nothing since level 5
-
-
-class IndexRow(msgspec.Struct, frozen=True, gc=False):
-    """One batch: its offsets, its times, and where it lies."""
-
-    base_offset: int
-    count: int
-    log_index: int  # The index of the log entry that holds the batch's bytes.
-    position: int  # byte offset within the journal row's value
-    length: int
-    append_time_us: int
-    min_timestamp_us: int
-    max_timestamp_us: int
-    running_max_timestamp_us: int  # The latest record time in this and all earlier batches.
-    check: int = 0  # The lower half of the batch's XXH3-128, or 0 in rows of format 1.
-    topic_id: int = 0
-    partition: int = 0
-    appended_at: int = 0  # log index of the entry that appended it
-    digest_before: _Bytes = (
-        b""  # The partition's digest before this batch. It is empty in rows of feature level 1.
-    )
-    changed_at: int = 0  # The log index of the row's last rewrite, or 0 if it was never rewritten.
-    removed: int = 0  # bit i is set if record i was removed, and is blank in the batch; 0 in a hole
-    chunk: ChunkRow | None = None  # The chunk of an archived batch, which lies in no log entry.
-    data: _Bytes = b""  # The bytes of an archived batch. A row that outlines a whole chunk has none.
-
-    @property
-    def next_offset(self) -> int:
-        """Return the offset after the batch's last record."""
-        return self.base_offset + self.count
-
-    @property
-    def is_hole(self) -> bool:
-        """Tell whether all records are removed. Such a row has no bytes, and may stand for many batches."""
-        return not self.length
-
-    @property
-    def is_gap(self) -> bool:
-        """Tell whether this hole stands for archived records that were lost and given up."""
-        return self.chunk is not None and self.chunk.is_gap
-
-    @property
-    def removed_count(self) -> int:
-        """Return the number of removed records."""
-        if self.chunk is not None and self.length and not self.data:
-            return self.chunk.removed
-        return self.removed.bit_count() if self.length else self.count
-
-    @property
-    def weight(self) -> int:
-        """Return the bytes that a move of the batch writes. Its operation names the removed records twice."""
-        return self.length + references.BATCH_OVERHEAD + 2 * ((self.removed.bit_length() + 7) // 8)
-
-    def is_removed(self, offset: int) -> bool:
-        """Tell whether the record at one of the row's offsets is removed."""
-        return not self.length or bool(self.removed >> (offset - self.base_offset) & 1)
 
 
 def check_of(data: bytes | memoryview) -> int:

@@ -11,14 +11,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from holdfast.storage.archive import ChunkRow
-    from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 
 #: Returns the index rows of an archived chunk, or raises ``archive.NotLoadedError``. Any thread may call it.
-ChunkSource = Callable[["ChunkRow"], Sequence["IndexRow"]]
+ChunkSource = Callable[[ChunkRow], Sequence[IndexRow]]
 
 
 class Table(Enum):

@@ -17,11 +17,8 @@ from holdfast.storage.port import Reader, Table, Writer
 _COUNTED = struct.Struct(">I")
 _MEASURED = struct.Struct(">III")
 
-# The next three numbers decide replicated rows, so a change of one needs a new feature level.
+# The next two numbers decide replicated rows, so a change of one needs a new feature level.
 
-#: An upper bound of the bytes that describe a moved batch in its new entry. With a lower number, the entry of
-#: a move could itself seem worth freeing, and its batches would move for ever.
-BATCH_OVERHEAD = 192
 #: Fewer unused bytes than this are never worth a move.
 MIN_UNUSED = 256
 #: An entry is *sparse* once one in this many of its bytes is unused. So at most three bytes are written to

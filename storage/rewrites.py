@@ -14,8 +14,9 @@ import xxhash
 from msgspec.structs import replace
 
 from holdfast.storage import bits, partitions, waste
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.partitions import IndexRow, PartitionState, Rewrites
+from holdfast.storage.partitions import PartitionState, Rewrites
 from holdfast.storage.port import Reader, Table, Writer
 
 #: A row's count has 32 bits.

@@ -48,7 +48,7 @@ _FRAMES: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("holdfast/rpc/services/consume/delivery_wire.py", (), "replay: handler"),
     ("holdfast/rpc/", (), "broker: other"),
     ("holdfast/records.py", (), "batch: encode, decode, check"),
-    ("holdfast/common/wire_format.py", (), "batch: encode, decode, check"),
+    ("holdfast/codec/wire_format.py", (), "batch: encode, decode, check"),
     ("holdfast/client/publishing/batches.py", (), "SDK: batches"),
     ("holdfast/client/publishing/batcher.py", (), "SDK: batches"),
     ("holdfast/client/publishing/producer.py", (), "SDK: producer"),

@@ -15,6 +15,7 @@ from holdfast.cluster.archive.ownership import MARKER, salt_of_trace, unknown
 from holdfast.cluster.archive.planning import waiting
 from holdfast.errors import HoldfastError, StorageError
 from holdfast.storage import archive, topics
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -51,7 +52,7 @@ class ArchiveWatch:
         self._front, self._cluster, self._violate = front, front.cluster, violate
         self._bucket = front.cluster.bucket
         self._bucket.deleting = self._check_deletion
-        self._checked: set[archive.ChunkRow] = set()
+        self._checked: set[ChunkRow] = set()
         self._applied = 0
         self._twin: Twin | None = None
         #: The disks are copied once this many chunks were archived.

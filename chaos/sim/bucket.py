@@ -10,8 +10,7 @@ from holdfast.cluster.archive.ownership import MARKER
 from holdfast.errors import UnavailableError
 from holdfast.rpc.archive.bucket import MemoryBucket, MissingObjectError
 from holdfast.storage import archive, chunks
-from holdfast.storage.archive import ChunkRow
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
 
 _LATEST_S = 2.0

@@ -13,7 +13,7 @@ from holdfast.cluster.state import erase
 from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.services.admin.erasures import ErasureService
 from holdfast.storage import erasures, journal
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 

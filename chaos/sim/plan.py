@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from holdfast.chaos.sim.changes import draw_fault, with_changes
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import with_losses
-from holdfast.cluster.cuts import CUTS
+from holdfast.cluster.delivery.log.cuts import CUTS
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.later_fields import FILTERS, TENANTS

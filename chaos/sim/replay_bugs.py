@@ -12,9 +12,9 @@ from holdfast.cluster.delivery.group import loading
 from holdfast.cluster.delivery.group.replaying import Replaying
 from holdfast.cluster.delivery.log import group_rows, replay_windows
 from holdfast.cluster.delivery.log.group_rows import GroupRows
+from holdfast.cluster.names import replay_of
 from holdfast.cluster.state import replay_ops
 from holdfast.cluster.state.flow_rules import FlowEdit
-from holdfast.cluster.state.names import replay_of
 from holdfast.cluster.state.replay_coverage import Coverage, settled_part
 from holdfast.rpc.services.groups import replays
 from holdfast.storage.port import Reader

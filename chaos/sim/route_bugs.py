@@ -13,7 +13,7 @@ from holdfast.cluster.routing.draft import Draft
 from holdfast.cluster.routing.source import SourceBatch, Sources
 from holdfast.cluster.state import route_ops
 from holdfast.conditions.budget import Evaluator
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 
 
 def _skips_when_full() -> AbstractContextManager[None]:

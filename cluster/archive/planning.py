@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from holdfast.cluster.state.archive_ops import MAX_BATCHES
 from holdfast.storage import archive, lineage, partitions, rewrites
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 

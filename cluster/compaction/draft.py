@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_batch
 from holdfast.storage import archive, bits, partitions, rewrites
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 

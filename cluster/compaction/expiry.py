@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.state.names import AUDIT_TOPIC
+from holdfast.cluster.names import AUDIT_TOPIC
 from holdfast.storage import partitions, topics
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
 #: A batch is waited for only in the last of this many parts of its life. So the space that waits stays in

@@ -9,9 +9,10 @@ from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.context import MEASURING
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage import cursors, journal, references
+from holdfast.storage.batch_rows import BATCH_OVERHEAD
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table
-from holdfast.storage.references import BATCH_OVERHEAD, MIN_UNUSED, References
+from holdfast.storage.references import MIN_UNUSED, References
 from holdfast.v1 import log_pb2
 
 #: The work stores its progress and ends after this many steps, so that what it has found is freed meanwhile.

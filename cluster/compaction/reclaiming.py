@@ -12,8 +12,8 @@ from holdfast.cluster.compaction.expiry import expires_soon
 from holdfast.cluster.compaction.wanted import WantedBatches
 from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK, work_of_bytes
 from holdfast.storage import archive, erasures, journal, partitions, references, topics, waste
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.references import UNUSED_ONE_IN
 

@@ -14,10 +14,10 @@ from holdfast.cluster.delivery.dead_letters.record_format import group_of
 from holdfast.cluster.delivery.dead_letters.redrive import KEEP_MS
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.cluster.state.names import HIDDEN_PREFIX
 from holdfast.storage import acks, flow_keys, groups, partitions, rewrites, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

@@ -17,7 +17,7 @@ from holdfast.cluster.compaction.work import STEP_WORK, work_of
 from holdfast.common import redrives
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage import partitions, rewrites, topics
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 

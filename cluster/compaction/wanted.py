@@ -8,9 +8,9 @@ from google.protobuf.message import Message
 
 from holdfast.cluster.commands import decode_entry
 from holdfast.cluster.compaction.work import ROW_WORK, work_of_bytes
-from holdfast.cluster.state.names import AUDIT_TOPIC
+from holdfast.cluster.names import AUDIT_TOPIC
 from holdfast.storage import archive, journal, partitions, references, topics
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
 #: The work of one step, in records that are looked up by their key. A step takes a few milliseconds.

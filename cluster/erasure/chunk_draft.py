@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from holdfast.cluster.compaction.draft import blanked, removed_bits
 from holdfast.records import DecodedBatch
 from holdfast.storage import chunks, journal, partitions, rewrites
-from holdfast.storage.archive import ChunkRow
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
 
 #: A draft holds its chunks in memory, and they become one object.

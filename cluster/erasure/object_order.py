@@ -8,7 +8,7 @@ from itertools import islice
 from holdfast.cluster.state.archive_ops import MAX_BATCHES
 from holdfast.cluster.state.erase import MAIN_PASS, progress_of_erasure
 from holdfast.storage import archive, topics
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 

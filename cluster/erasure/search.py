@@ -21,11 +21,10 @@ from holdfast.cluster.state.erase import (
     progress_of_erasure,
 )
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.common.deletions import ERASE_HEADERS, is_deletion
+from holdfast.conditions.deletions import ERASE_HEADERS, is_deletion
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage import archive, delayed, partitions, topics
-from holdfast.storage.archive import ChunkRow
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2, records_pb2

@@ -36,7 +36,6 @@ from holdfast.cluster.raft.adapter import (
 )
 from holdfast.cluster.raft.applying import Applying
 from holdfast.cluster.raft.cures import Cures
-from holdfast.cluster.raft.directory import OwnDirectory
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
@@ -63,6 +62,7 @@ from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import LEADER
 from holdfast.cluster.raft.trimming import Trimming
+from holdfast.cluster.raft.voter_identity import OwnDirectory
 from holdfast.cluster.raft.voting import Voting
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store

@@ -17,13 +17,13 @@ from holdfast.cluster.ports import (
 )
 from holdfast.cluster.raft import messages
 from holdfast.cluster.raft.cures import Cures
-from holdfast.cluster.raft.directory import OwnDirectory
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command
 from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.cluster.raft.voter_identity import OwnDirectory
 from holdfast.cluster.results import Role
 from holdfast.storage.port import Store
 

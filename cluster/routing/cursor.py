@@ -17,7 +17,7 @@ from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.cluster.state.route_view import offsets_of
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import TURN_WORK, Budget, Evaluator, UnfinishedError
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2

@@ -15,7 +15,8 @@ from holdfast.conditions.budget import TURN_WORK, Budget
 from holdfast.errors import HoldfastError, InvalidArgumentError, StaleGroupError, UnknownTopicError
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage import topics
-from holdfast.storage.archive import ChunkRow, NotLoadedError
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 

@@ -10,7 +10,9 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.state.route_view import is_source
 from holdfast.cluster.topic_schema import TopicSchema
 from holdfast.common import redrives
-from holdfast.common.deletions import (
+from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
+from holdfast.conditions.budget import Evaluator
+from holdfast.conditions.deletions import (
     KEY_ADVICE,
     NO_DATA,
     is_deletion,
@@ -18,8 +20,6 @@ from holdfast.common.deletions import (
     is_from_erase,
     judge_deletion,
 )
-from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
-from holdfast.conditions.budget import Evaluator
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import routes_pb2

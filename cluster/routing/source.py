@@ -13,7 +13,8 @@ from holdfast.common.redrives import may_have_copies
 from holdfast.conditions import Subject
 from holdfast.records import decode_batch
 from holdfast.storage import partitions
-from holdfast.storage.partitions import IndexRow, PartitionState
+from holdfast.storage.batch_rows import IndexRow
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
 #: A topic's id and a partition.

@@ -15,6 +15,7 @@ from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
 from holdfast.records import BatchLimits, DecodedBatch, decode_batch
 from holdfast.storage import partitions, topics
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import cut
 from holdfast.storage.topics import TopicRow
@@ -89,7 +90,7 @@ class Trial:
         #: Records that were read and are not judged yet, with their partitions and offsets.
         self._unjudged: deque[tuple[Plain, int, int]] = deque()
         self._errors: set[str] = set()
-        self._decoded: tuple[partitions.IndexRow, DecodedBatch] | None = None
+        self._decoded: tuple[IndexRow, DecodedBatch] | None = None
         #: For each partition: the negated append time of its last untried record, and that record's end.
         self._ends = [
             (-state.last_append_us, number, state.next_offset)

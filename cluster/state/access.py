@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import islice
 
+from holdfast.cluster.names import check_pattern
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.names import check_pattern
 from holdfast.common import tokens
 from holdfast.common.identities import ANONYMOUS, check_identity
 from holdfast.errors import (

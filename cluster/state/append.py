@@ -18,10 +18,10 @@ from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.sequences import Duplicate, advance, check_sequence
 from holdfast.errors import InvalidArgumentError, LimitExceededError, MalformedBatchError
 from holdfast.storage import partitions, producers
+from holdfast.storage.batch_rows import BATCH_OVERHEAD
 from holdfast.storage.journal import ROW_HEADER
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.producers import ProducerRow
-from holdfast.storage.references import BATCH_OVERHEAD
 from holdfast.v1 import bus_pb2, log_pb2
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from holdfast.cluster.state.archive_ops import MAX_BATCHES, MAX_SETTLED, note_re
 from holdfast.cluster.state.context import EntryContext
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.storage import archive
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.v1 import log_pb2
 
 LOSSES = Feature(6, "giving up archived records needs")

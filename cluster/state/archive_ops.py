@@ -15,8 +15,9 @@ from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.storage import archive, partitions, rewrites
-from holdfast.storage.archive import ChunkRow, ObjectRow
-from holdfast.storage.partitions import IndexRow, Rewrites
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
+from holdfast.storage.partitions import Rewrites
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from holdfast.cluster.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.topic_ops import define_topic
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
 from holdfast.storage import topics

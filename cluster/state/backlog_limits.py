@@ -7,7 +7,7 @@ from functools import lru_cache
 
 import msgspec
 
-from holdfast.cluster.state.names import check_name
+from holdfast.cluster.names import check_name
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import topics_pb2
 

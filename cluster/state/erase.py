@@ -9,11 +9,11 @@ from __future__ import annotations
 from itertools import islice
 
 from holdfast.cluster.group_definition import check_sources, fits_pattern
+from holdfast.cluster.names import AUDIT_TOPIC
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.archive_ops import store_chunks
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.fire import due_place
-from holdfast.cluster.state.names import AUDIT_TOPIC
 from holdfast.cluster.state.rewrite import rewrite
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.errors import FencedError, InvalidArgumentError, LimitExceededError, UnknownTopicError

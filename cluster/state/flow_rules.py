@@ -16,11 +16,11 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from holdfast.cluster.names import ReplayId, replay_of
 from holdfast.cluster.state.catalog import partition_state
 from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
 from holdfast.cluster.state.missed import count_gap
-from holdfast.cluster.state.names import ReplayId, replay_of
 from holdfast.cluster.state.replay_ops import add_counts
 from holdfast.cluster.state.replay_view import count_missed, unsettled_between
 from holdfast.errors import (

@@ -6,6 +6,7 @@ from itertools import islice
 
 from holdfast.cluster import group_definition
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.names import check_group_name
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import (
@@ -16,7 +17,6 @@ from holdfast.cluster.state.group_view import (
     unknown_group,
 )
 from holdfast.cluster.state.missed import note_move
-from holdfast.cluster.state.names import check_group_name
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from holdfast.cluster.cuts import CUTS
+from holdfast.cluster.delivery.log.cuts import CUTS
 from holdfast.cluster.levels import LATEST, Feature
 from holdfast.cluster.state.archive_ops import TWINS
 from holdfast.cluster.state.context import ARCHIVE

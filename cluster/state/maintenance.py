@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from holdfast.cluster.cuts import CUTS
+from holdfast.cluster.delivery.log.cuts import CUTS
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.events import PartitionTrimmed, ProducersExpired

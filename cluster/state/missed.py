@@ -12,14 +12,15 @@ from functools import cache
 from msgspec.structs import replace
 
 from holdfast.cluster.levels import Feature
+from holdfast.cluster.names import is_hidden
 from holdfast.cluster.state.context import DELETED_NAMES, EntryContext
 from holdfast.cluster.state.group_positions import floors_of, indexed_start
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.replay_view import unsettled_between
 from holdfast.errors import FencedError
 from holdfast.storage import archive, cursors, groups, partitions, topics
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.cursors import Deletion
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Writer
@@ -84,7 +85,7 @@ def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start
                 _add(w, name, row, count, topic.name, context.time_us)
 
 
-def _records_from(row: partitions.IndexRow, first: int) -> int:
+def _records_from(row: IndexRow, first: int) -> int:
     """Count a row's records from an offset on. Inside an archived chunk, the count is an upper bound."""
     skip = max(first - row.base_offset, 0)
     if row.is_gap:

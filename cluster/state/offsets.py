@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_checks import check_within
 from holdfast.cluster.state.flow_rules import FlowEdit, check_room
 from holdfast.cluster.state.missed import note_move
-from holdfast.cluster.state.names import check_name
 from holdfast.errors import FencedError, InvalidArgumentError, LimitExceededError
 from holdfast.storage import groups
 from holdfast.v1 import log_pb2

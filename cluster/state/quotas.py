@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.names import check_name
 from holdfast.common.identities import check_identity
 from holdfast.errors import InvalidArgumentError, LimitExceededError
 from holdfast.storage import quotas

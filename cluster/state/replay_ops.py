@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from holdfast.cluster.names import check_name, check_replay_name
 from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.flow_checks import too_many
 from holdfast.cluster.state.group_view import stored, unknown_group
-from holdfast.cluster.state.names import check_name, check_replay_name
 from holdfast.cluster.state.replay_coverage import Coverage, open_position, settled_part
 from holdfast.cluster.state.replay_view import (
     StoredReplay,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from holdfast.cluster.names import ReplayId
 from holdfast.cluster.state.group_view import definition_of, stored
-from holdfast.cluster.state.names import ReplayId
 from holdfast.errors import UnknownReplayError
 from holdfast.storage import acks, bits, definitions, flow_keys, flows, groups, partitions, topics
 from holdfast.storage.definitions import Kind

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from holdfast.cluster.group_definition import Ordering, check
+from holdfast.cluster.names import check_group_name, check_member_id, replay_of
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position, too_many
 from holdfast.cluster.state.group_view import group_message, stored, unknown_group
 from holdfast.cluster.state.missed import note_move
-from holdfast.cluster.state.names import check_group_name, check_member_id, replay_of
 from holdfast.cluster.state.seek import note_restart, notes_first_position
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError
 from holdfast.storage import flows, groups, members, partitions, topics

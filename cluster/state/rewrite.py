@@ -16,9 +16,10 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import BatchesRewritten
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, MalformedBatchError
 from holdfast.storage import bits, compactions, partitions, rewrites
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.compactions import Progress, Tombstones
 from holdfast.storage.journal import ROW_HEADER
-from holdfast.storage.partitions import IndexRow, PartitionState
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from holdfast.cluster.group_definition import Definition, fits_any, fits_pattern
+from holdfast.cluster.names import replay_of
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.names import replay_of
 from holdfast.cluster.state.route_view import StoredRoute, scan_routes
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import groups, routes

@@ -8,11 +8,11 @@ however often. The state machine stores a route's expressions as text and never 
 from __future__ import annotations
 
 from holdfast.cluster.group_definition import check_exclude, check_sources
+from holdfast.cluster.names import AUDIT_TOPIC, check_name
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.lineage import note_copies
-from holdfast.cluster.state.names import AUDIT_TOPIC, check_name
 from holdfast.cluster.state.route_circles import check_route_closes_no_circle
 from holdfast.cluster.state.route_view import (
     StoredRoute,

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import TIMERS_CHANGED
-from holdfast.cluster.state.names import check_name
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from holdfast.cluster.names import check_group_name
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
 from holdfast.cluster.state.missed import note_move
-from holdfast.cluster.state.names import check_group_name
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
 from holdfast.storage.groups import CommittedOffset

@@ -5,6 +5,7 @@ from __future__ import annotations
 from google.protobuf.field_mask_pb2 import FieldMask
 from msgspec.structs import replace
 
+from holdfast.cluster.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state import backlog_limits, replay_ops, route_ops
 from holdfast.cluster.state.archive_ops import expect_location
 from holdfast.cluster.state.context import ARCHIVE, EntryContext
@@ -14,7 +15,6 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.maintenance import purge_topic
 from holdfast.cluster.state.marks import begin_shortening
 from holdfast.cluster.state.missed import count_deletion, note_deletion
-from holdfast.cluster.state.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError

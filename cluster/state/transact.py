@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast.cluster.levels import Feature
+from holdfast.cluster.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
 from holdfast.cluster.state import flow_rules
 from holdfast.cluster.state import marks as mark_rules
 from holdfast.cluster.state.append import Checked, check_append, store_append
@@ -20,7 +21,6 @@ from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.marks import RepeatedKeysError
-from holdfast.cluster.state.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
 from holdfast.cluster.state.route_ops import count_routed
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.settle import check_not_erased

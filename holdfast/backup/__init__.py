@@ -23,10 +23,10 @@ from holdfast.common.portability import require_broker_system
 from holdfast.errors import InvalidArgumentError
 
 if TYPE_CHECKING:
-    from holdfast.backup.catalog import Point
     from holdfast.backup.checking import Checked
     from holdfast.backup.pruning import Pruned
     from holdfast.backup.restoring import Restored
+    from holdfast.backup_format.catalog import Point
 
 __all__ = ["points", "prune", "restore", "verify"]
 
@@ -39,8 +39,8 @@ def points(place: Place) -> list[Point]:
     Raises:
         StorageError: there is no backup, or it is damaged or incomplete.
     """
-    from holdfast.backup.catalog import Catalog  # noqa: PLC0415  (programs that take backups need no more)
-    from holdfast.backup.targets import open_target  # noqa: PLC0415
+    from holdfast.backup_format.catalog import Catalog  # noqa: PLC0415  (programs that take backups need no more)
+    from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 
     return Catalog.existing(open_target(place)).points
 
@@ -52,7 +52,7 @@ def verify(place: Place) -> Checked:
         StorageError: there is no backup, or it cannot be read.
     """
     from holdfast.backup import checking  # noqa: PLC0415
-    from holdfast.backup.targets import open_target  # noqa: PLC0415
+    from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 
     return checking.verify(open_target(place))
 
@@ -70,8 +70,8 @@ def prune(place: Place, *, keep: Duration, dry_run: bool = False) -> Pruned:
         StorageError: there is no backup, it is damaged, or the place refuses to delete.
     """
     from holdfast.backup import pruning  # noqa: PLC0415
-    from holdfast.backup.targets import open_target  # noqa: PLC0415
     from holdfast.client.model.times import duration_us  # noqa: PLC0415
+    from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 
     keep_us = duration_us(keep, "keep")
     if keep_us < 0:
@@ -115,7 +115,7 @@ def restore(
     """
     require_broker_system("a restore")
     from holdfast.backup import restoring  # noqa: PLC0415
-    from holdfast.backup.targets import open_target  # noqa: PLC0415
+    from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 
     return restoring.restore(
         open_target(place),

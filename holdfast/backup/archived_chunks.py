@@ -10,14 +10,13 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from holdfast.backup.catalog import Catalog, DamagedFileError
-from holdfast.backup.objects import damaged_object
+from holdfast.backup_format.catalog import Catalog, DamagedFileError
+from holdfast.backup_format.objects import damaged_object
 from holdfast.cluster.commands import decode_entry
 from holdfast.errors import StorageError
 from holdfast.storage import archive, chunks, partitions, rewrites, topics
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
-from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 
 #: A search for copies reads the chunks of their originals too.

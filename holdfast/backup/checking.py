@@ -6,12 +6,12 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from holdfast.backup.catalog import Catalog, File, Point, Segment
-from holdfast.backup.layout import MARKER
-from holdfast.backup.objects import read_object
-from holdfast.backup.segments import check_entry, read_file, read_log, read_tables
-from holdfast.backup.targets import Target
+from holdfast.backup_format.catalog import Catalog, File, Point, Segment
+from holdfast.backup_format.objects import read_object
+from holdfast.backup_format.segments import check_entry, read_file, read_log, read_tables
 from holdfast.errors import CorruptBatchError, StorageError
+from holdfast.file_stores.layout import MARKER
+from holdfast.file_stores.port import Target
 from holdfast.storage import snapshot
 
 #: Called with the bytes read so far.

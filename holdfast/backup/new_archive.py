@@ -10,9 +10,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from holdfast.backup.archived_chunks import ArchivedChunks
-from holdfast.backup.targets import Directory, check_outside, open_target
 from holdfast.cluster.archive.ownership import MARKER, check_no_credentials, encode_marker, new_token
 from holdfast.errors import ConfigurationError, FailedPreconditionError
+from holdfast.file_stores.targets import Directory, check_outside, open_target
 from holdfast.storage import archive, chunks, topics
 from holdfast.storage.port import Reader, Store, Writer
 from holdfast.v1 import log_pb2

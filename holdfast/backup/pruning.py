@@ -13,11 +13,11 @@ from dataclasses import dataclass
 
 import msgspec
 
-from holdfast.backup.catalog import Catalog, Point, Segment, objects_of
-from holdfast.backup.layout import LOG_NAME, OBJECT_NAME
-from holdfast.backup.segments import read_tables
-from holdfast.backup.targets import Target
+from holdfast.backup_format.catalog import Catalog, Point, Segment, objects_of
+from holdfast.backup_format.segments import read_tables
 from holdfast.errors import StorageError
+from holdfast.file_stores.layout import LOG_NAME, OBJECT_NAME
+from holdfast.file_stores.port import Target
 from holdfast.storage import snapshot
 
 

@@ -19,13 +19,12 @@ from tempfile import TemporaryFile
 from time import time_ns
 
 from holdfast.backup.archived_chunks import ArchivedChunks
-from holdfast.backup.catalog import Catalog, Digest, Point
 from holdfast.backup.erasing import erase_again
 from holdfast.backup.new_archive import NewArchive, check_needs_no_archive, forget_archive
-from holdfast.backup.segments import Entry, read_log, read_tables
 from holdfast.backup.skipping import give_up_damaged
-from holdfast.backup.targets import Target
 from holdfast.backup.times import index_at
+from holdfast.backup_format.catalog import Catalog, Digest, Point
+from holdfast.backup_format.segments import Entry, read_log, read_tables
 from holdfast.client.model.archive import ArchiveGap
 from holdfast.client.model.times import Time
 from holdfast.cluster.configuration import Member
@@ -33,6 +32,7 @@ from holdfast.cluster.recovery import begin_history
 from holdfast.cluster.state.digest import live_states, read_digests
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import ConfigurationError, DataDirectoryError, StorageError
+from holdfast.file_stores.port import Target
 from holdfast.storage import access, configuration, delayed, erasures, identity, journal, partitions, snapshot
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.data_directory import finish_restore

@@ -11,7 +11,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.archive_losses import LOSSES, forget_op
 from holdfast.cluster.state.archive_ops import MAX_BATCHES
 from holdfast.storage import archive, topics
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Store
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from time import time_ns
 
-from holdfast.backup.catalog import Catalog
-from holdfast.backup.segments import read_log
+from holdfast.backup_format.catalog import Catalog
+from holdfast.backup_format.segments import read_log
 from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.errors import StorageError
 

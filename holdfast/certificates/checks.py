@@ -11,21 +11,14 @@ from typing import Literal
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, PublicKeyAlgorithmOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from holdfast.certificates.chains import has_signed, is_authority, trusted_until
+from holdfast.common.key_kinds import fault_of_key_kind
 from holdfast.common.portability import mode_allows
 
 #: So long before its end a certificate is to be renewed.
 SOON = timedelta(days=30)
-#: gRPC's TLS library offers no signature scheme for these kinds of key, so every handshake would fail.
-_UNUSABLE_KEYS = {
-    PublicKeyAlgorithmOID.ED25519: "Ed25519",
-    PublicKeyAlgorithmOID.ED448: "Ed448",
-    PublicKeyAlgorithmOID.DSA: "DSA",
-    PublicKeyAlgorithmOID.RSASSA_PSS: "RSA-PSS",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,19 +86,6 @@ def a_host_of(pem: bytes) -> str:
     """A name or an address for which a server's certificate counts; empty when it has none."""
     hosts = _hosts(x509.load_pem_x509_certificates(pem)[0])
     return hosts[0].replace("*", "any") if hosts else ""
-
-
-def fault_of_key_kind(cert: x509.Certificate) -> str:
-    """Say why gRPC cannot use a certificate's kind of key; return an empty string if it can."""
-    kind = _UNUSABLE_KEYS.get(cert.public_key_algorithm_oid, "")
-    if cert.public_key_algorithm_oid == PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
-        key = cert.public_key()
-        assert isinstance(key, ec.EllipticCurvePublicKey)
-        if not isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1):
-            kind = "ECDSA P-521" if isinstance(key.curve, ec.SECP521R1) else f"ECDSA {key.curve.name}"
-    if not kind:
-        return ""
-    return f"its key is {kind}, which gRPC cannot use: issue it with an ECDSA P-256, ECDSA P-384 or RSA key"
 
 
 def _faults_of_time(cert: x509.Certificate, now: datetime) -> list[str]:

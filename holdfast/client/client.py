@@ -53,7 +53,8 @@ from holdfast.client.transport.connection import Connection, parse_endpoints
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.survey import Survey
-from holdfast.common.target import FileName, Target, find
+from holdfast.common.contexts import find
+from holdfast.common.target import FileName, Target
 from holdfast.errors import ClosedError
 
 #: Protobuf also takes the name of a topic as bytes.

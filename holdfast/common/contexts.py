@@ -8,7 +8,7 @@ import re
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from typing import Any, Self
 
@@ -160,6 +160,42 @@ class ContextFile:
         finally:
             with suppress(FileNotFoundError):
                 Path(staged).unlink()
+
+
+def from_environment(environment: Mapping[str, str]) -> Target:
+    """What ``HOLDFAST_ENDPOINTS``, ``HOLDFAST_CA`` and so on say; empty ones say nothing."""
+    names = [each.name for each in fields(Target)]
+    return Target(
+        **{name: environment[_variable(name)] for name in names if environment.get(_variable(name))}
+    )
+
+
+def find(given: Target, context: str | None, environment: Mapping[str, str]) -> Target:
+    """Complete what was given: by the environment, a context, or the brokers of this machine.
+
+    Args:
+        context: the name of one; None: that of ``HOLDFAST_CONTEXT`` or, where no address is known, the one
+            that is in use. Empty: take nothing but what was given.
+
+    Raises:
+        ConfigurationError: there is no such context, or contexts cannot be read.
+    """
+    if context == "":
+        return given
+    file = ContextFile.of(environment)
+    around = from_environment(environment)
+    if context is not None:
+        return given.completed_by(file.read().get(context)).completed_by(around)
+    found = given.completed_by(around)
+    if named := environment.get(_variable("context")):
+        return found.completed_by(file.read().get(named))
+    if found.endpoints is None:
+        found = found.completed_by(file.read().current_target)
+    return found.or_local()
+
+
+def _variable(name: str) -> str:
+    return f"HOLDFAST_{name.upper()}"
 
 
 @contextmanager

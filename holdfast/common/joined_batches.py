@@ -7,7 +7,7 @@ from itertools import accumulate
 
 import google_crc32c
 
-from holdfast.common.wire_format import varint
+from holdfast.codec.wire_format import varint
 from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.v1 import batch_views_pb2, records_pb2

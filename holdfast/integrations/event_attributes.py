@@ -6,7 +6,7 @@ import re
 from urllib.parse import quote
 
 from holdfast import Record
-from holdfast.common.deletions import NO_DATA, PLAIN_RECORD_TYPE
+from holdfast.conditions.deletions import NO_DATA, PLAIN_RECORD_TYPE
 from holdfast.headers import EVENT_EMPTY, TRACEPARENT, TRACESTATE
 
 ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")

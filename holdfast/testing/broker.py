@@ -31,6 +31,7 @@ from holdfast.errors import (
 from holdfast.rpc.archive.bucket import MemoryBucket
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.storage import archive, chunks, journal, partitions, topics
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.topics import TopicRow
@@ -140,7 +141,7 @@ class LocalBroker:
                     yield from page.found
                     offset = page.next_offset
 
-    def read_chunk(self, chunk: archive.ChunkRow) -> list[partitions.IndexRow]:
+    def read_chunk(self, chunk: ChunkRow) -> list[IndexRow]:
         """Read an archived chunk straight from the bucket, without waiting."""
         with self.store.read() as reader:
             data = self.bucket.objects.get(archive.object_of(reader, chunk).name, b"")

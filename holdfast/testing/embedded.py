@@ -43,7 +43,7 @@ async def embedded_broker(
         ConfigurationError: a setting is invalid.
     """
     require_broker_system("an embedded broker")
-    from holdfast.rpc.broker import Broker  # noqa: PLC0415  (Windows cannot import it, and has TestBus)
+    from holdfast.rpc.process.broker import Broker  # noqa: PLC0415  (Windows cannot import it, and has TestBus)
 
     async with AsyncExitStack() as stack:
         if data_dir is None:

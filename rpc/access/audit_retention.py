@@ -15,7 +15,7 @@ from holdfast.cluster.state.missed import split_trim
 from holdfast.cluster.state.operations import AUDIT
 from holdfast.records import decode_batch
 from holdfast.storage import partitions, topics
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 

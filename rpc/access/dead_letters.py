@@ -12,9 +12,9 @@ from typing import Literal
 
 from holdfast.cluster.delivery.dead_letters.record_format import Letter
 from holdfast.cluster.delivery.dead_letters.redrive import is_copy_of_origin
+from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.redriving import Planned
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.names import check_name, is_hidden
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy
 from holdfast.storage import groups

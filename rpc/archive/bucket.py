@@ -9,10 +9,11 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from typing import Protocol, TypeVar
 
-from holdfast.backup.targets import Target, open_target
 from holdfast.cluster.archive.events import ArchiveRequest
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.errors import HoldfastError, StorageError, StorageFullError, UnavailableError
+from holdfast.file_stores.port import Target
+from holdfast.file_stores.targets import open_target
 
 _T = TypeVar("_T")
 

@@ -18,9 +18,9 @@ from typing import TypeVar
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError, StorageError, UnavailableError
 from holdfast.storage import archive
-from holdfast.storage.archive import ChunkRow, NotLoadedError
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Store
 
 logger = logging.getLogger(__name__)

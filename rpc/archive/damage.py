@@ -12,7 +12,8 @@ from holdfast.cluster.state.archive_ops import MAX_SETTLED
 from holdfast.rpc.archive.location import Location
 from holdfast.rpc.services.common.steps import StepDriver
 from holdfast.storage import archive
-from holdfast.storage.archive import ChunkRow, ObjectRow
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 

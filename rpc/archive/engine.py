@@ -22,9 +22,9 @@ from holdfast.rpc.archive.twins import Twins
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import StepDriver
 from holdfast.storage import archive, chunks, topics
-from holdfast.storage.archive import ChunkRow, ObjectRow
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
-from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 

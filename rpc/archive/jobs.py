@@ -20,7 +20,7 @@ from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace, Refusals
 from holdfast.rpc.settings import MIB
 from holdfast.storage import chunks, topics
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from holdfast.backup import layout
 from holdfast.cluster.archive.ownership import MARKER
 from holdfast.errors import HoldfastError
+from holdfast.file_stores import layout
 from holdfast.rpc.archive.bucket import Bucket
 
 _PROBE = "holdfast-probe"

@@ -20,7 +20,8 @@ from holdfast.rpc.archive.bucket import MissingObjectError
 from holdfast.rpc.archive.probing import KEEPS_VERSIONS
 from holdfast.rpc.services.common.node import Node
 from holdfast.storage import archive, chunks, topics
-from holdfast.storage.archive import ChunkRow, ObjectRow
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.port import Reader
 

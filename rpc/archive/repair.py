@@ -19,7 +19,8 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import archive, chunks
-from holdfast.storage.archive import ChunkRow, ObjectRow
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import archive_pb2 as pb
 

@@ -18,7 +18,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import archive, topics
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.chunks import DamagedChunkError
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import archive_pb2 as pb

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from holdfast.cluster.state.names import MAX_NAME, check_name
+from holdfast.cluster.names import MAX_NAME, check_name
 from holdfast.errors import UnknownTopicError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.status import invalid

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from holdfast.common.wire_format import read_varint, varint
+from holdfast.codec.wire_format import read_varint, varint
 from holdfast.v1 import peer_pb2
 
 #: Smaller frames are parsed faster by protobuf, copies and all.

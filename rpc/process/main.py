@@ -13,10 +13,10 @@ from importlib.metadata import version
 import uvloop
 
 from holdfast.errors import RemovedError
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process import call_intake, garbage, logs, systemd
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.process.malloc import give_back, keep_freed_memory
 from holdfast.rpc.settings import Settings, Telemetry
 from holdfast.rpc.telemetry.destinations import endpoint_of
@@ -34,7 +34,12 @@ _TIDY_S = 2.0
 
 
 def run(settings: Settings) -> None:
-    """See ``broker.run``."""
+    """Run a broker until SIGTERM or SIGINT, and then stop it in good order.
+
+    Raises:
+        HoldfastError: as ``Broker.start``.
+        SystemExit: status 1, when the engine has failed.
+    """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     keep_freed_memory()
     descriptors.raise_limit()

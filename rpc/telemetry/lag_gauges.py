@@ -9,10 +9,10 @@ from itertools import chain, islice
 
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.names import is_hidden
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.names import is_hidden
 from holdfast.errors import UnknownGroupError
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupLag, GroupMembers, GroupsMoment
 from holdfast.storage import groups, members, topics

@@ -6,7 +6,7 @@ import logging
 from dataclasses import replace
 
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsLost
-from holdfast.cluster.state.names import HIDDEN_PREFIX
+from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.common.log_limit import LogLimit
 
 logger = logging.getLogger(__name__)

@@ -10,8 +10,8 @@ import pytest
 import holdfast
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.connection import Connection
-from holdfast.cluster import cuts
 from holdfast.cluster.archive.planning import Sizes
+from holdfast.cluster.delivery.log import cuts
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.records import partition_for

@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from holdfast.backup.object_store import StoreUnavailableError
 from holdfast.cli.run import run
 from holdfast.errors import NoLeaderError, StorageError
+from holdfast.file_stores.object_store import StoreUnavailableError
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
-from holdfast.backup import targets
-from holdfast.backup.targets import Directory, check_outside, open_target
 from holdfast.errors import ConfigurationError, StorageError
+from holdfast.file_stores import targets
+from holdfast.file_stores.targets import Directory, check_outside, open_target
 
 
 @pytest.mark.parametrize("password", ["hunter2", "hunter2/x+y"])

@@ -88,7 +88,7 @@ def test_every_time_may_be_relative(words, option, monkeypatch):
         raise ParsedError
 
     monkeypatch.setattr(session, "with_client", stop)
-    monkeypatch.setattr("holdfast.backup.targets.open_target", stop)
+    monkeypatch.setattr("holdfast.file_stores.targets.open_target", stop)
     line = list(words)
     for each in LEAVES[words].params:
         if each.required and each is not option:

@@ -15,7 +15,7 @@ from holdfast.rpc.settings import Settings, make
 def started(monkeypatch: pytest.MonkeyPatch) -> list[Settings]:
     """The settings of brokers that would have been started."""
     found: list[Settings] = []
-    monkeypatch.setattr("holdfast.rpc.broker.run", found.append)
+    monkeypatch.setattr("holdfast.rpc.process.main.run", found.append)
     for name in ("HOLDFAST_CONFIG", "HOLDFAST_DATA_DIR"):
         monkeypatch.delenv(name, raising=False)
     return found

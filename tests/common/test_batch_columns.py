@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.common.wire_format import varint
+from holdfast.codec.wire_format import varint
 from holdfast.errors import MalformedBatchError
 from holdfast.records import BatchCutter, check_batch, decode_batch, encode_batch
 from holdfast.v1.records_pb2 import Header, RecordBatch, RecordHeaders, Records
@@ -22,7 +22,7 @@ ROWS = st.lists(
 @pytest.fixture(autouse=True, scope="module", params=[2, 8], ids=["together", "one by one"])
 def _both_ways(request):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("holdfast.common.header_column._MANY", request.param)
+        patch.setattr("holdfast.codec.header_column._MANY", request.param)
         yield
 
 

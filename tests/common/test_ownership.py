@@ -9,11 +9,11 @@ import lmdb
 import pytest
 
 import holdfast
-from holdfast.backup.targets import Directory
 from holdfast.certificates import files
 from holdfast.cli.run import run
 from holdfast.common.ownership import inherit_owner
 from holdfast.errors import StorageError
+from holdfast.file_stores.targets import Directory
 from holdfast.storage.identity import open_existing, open_store
 from holdfast.testing.embedded import embedded_broker
 

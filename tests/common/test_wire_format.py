@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast import records
-from holdfast.common.wire_format import find_values, join_values, open_batch, read_varint, varint
+from holdfast.codec.wire_format import find_values, join_values, open_batch, read_varint, varint
 from holdfast.errors import HoldfastError
 from holdfast.records import BatchFacts, check_batch, decode_batch, encode_batch
 from holdfast.v1 import bus_pb2, records_pb2

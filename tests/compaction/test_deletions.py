@@ -9,9 +9,9 @@ import pytest
 from holdfast import BacklogLimit, Condition, GroupDefinition, Nack
 from holdfast.cluster.delivery.group import failed_deletions
 from holdfast.cluster.erasure import search
-from holdfast.common.deletions import judge_deletion
 from holdfast.conditions import Subject
 from holdfast.conditions.budget import TURN_WORK, Evaluator
+from holdfast.conditions.deletions import judge_deletion
 from holdfast.errors import UnknownTopicError
 from holdfast.rpc.access.policy import Policy
 from holdfast.storage import lineage

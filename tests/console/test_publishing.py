@@ -14,7 +14,8 @@ from holdfast.cli.input.events import Fields
 from holdfast.cli.input.format_names import InputFormat
 from holdfast.cli.input.formats import from_stream
 from holdfast.testing import TestBus
-from holdfast.web.api import counting, storing
+from holdfast.web.api import json_limits as counting
+from holdfast.web.api import storing
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
 from tests.support.console import ok, refusal

@@ -17,7 +17,7 @@ import asyncio, contextlib, io, os, signal, sys
 from pathlib import Path
 
 import holdfast
-from holdfast.backup.targets import Directory
+from holdfast.file_stores.targets import Directory
 from holdfast.cli import main
 from holdfast.cli.run import run
 from holdfast.client.options import ClientOptions

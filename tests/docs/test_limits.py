@@ -8,8 +8,8 @@ from pathlib import Path
 from holdfast.cluster.configuration import MAX_MEMBERS
 from holdfast.cluster.group_definition import MAX_PATTERNS, MAX_TOPICS
 from holdfast.cluster.levels import LATEST
+from holdfast.cluster.names import MAX_NAME
 from holdfast.cluster.state.limits import limits_of
-from holdfast.cluster.state.names import MAX_NAME
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference" / "limits.md").read_text()
 

@@ -174,6 +174,6 @@ with holdfast.connect_sync(sys.argv[1]) as bus:
 _IMPORTS = """
 import importlib
 for name in ("errors", "records", "storage.port", "storage.lmdb_store", "cluster.ports", "cluster.engine",
-             "rpc.settings", "rpc.broker", "client", "chaos", "v1.bus_pb2_grpc"):
+             "rpc.settings", "rpc.process.broker", "client", "chaos", "v1.bus_pb2_grpc"):
     print(importlib.import_module(f"holdfast.{name}").__file__)
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.names import check_pattern
 from holdfast.cluster.state.access_view import (
     Grant,
     read_grants,
@@ -13,7 +14,6 @@ from holdfast.cluster.state.access_view import (
 )
 from holdfast.cluster.state.later_fields import check_level
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.cluster.state.names import check_pattern
 from holdfast.errors import FailedPreconditionError
 from holdfast.storage import journal
 from holdfast.storage.port import Table

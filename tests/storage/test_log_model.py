@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
 from holdfast.storage import journal, partitions, references
-from holdfast.storage.partitions import IndexRow, PartitionState
+from holdfast.storage.batch_rows import IndexRow
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader, Store, Table
 
 FreshStore = Callable[[], AbstractContextManager[Store]]

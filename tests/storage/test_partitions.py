@@ -8,9 +8,10 @@ import xxhash
 
 from holdfast.errors import StorageError
 from holdfast.storage import journal, partitions, references
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore
-from holdfast.storage.partitions import NO_TIME, IndexRow, PartitionState
+from holdfast.storage.partitions import NO_TIME, PartitionState
 from holdfast.storage.port import Store, Table, Writer
 from holdfast.v1 import records_pb2
 

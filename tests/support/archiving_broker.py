@@ -8,8 +8,8 @@ import zstandard
 import holdfast
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.rpc.archive.jobs import ArchiveChecking, Archiving
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.process import node_services
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.storage import archive, partitions, topics
 from tests.support.waiting import eventually

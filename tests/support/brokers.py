@@ -16,7 +16,7 @@ from grpc_status import rpc_status
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import open_channel
 from holdfast.records import decode_batch, encode_batch
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.v1 import (
     bus_pb2,

@@ -16,7 +16,7 @@ from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import open_channel
 from holdfast.cluster.ports import Clock
 from holdfast.records import Compression, encode_batch
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, records_pb2, topics_pb2, topics_pb2_grpc
 from tests.support.waiting import eventually

@@ -9,7 +9,7 @@ from typing import Any
 
 import holdfast
 from holdfast.chaos.ports import free_ports
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from tests.support.waiting import eventually
 

@@ -12,8 +12,8 @@ import grpc
 
 from holdfast.certificates import Authority, Issued
 from holdfast.chaos.ports import free_ports
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 
 from .brokers import Client

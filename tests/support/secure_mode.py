@@ -18,8 +18,8 @@ import pytest
 
 import holdfast
 from holdfast.chaos.security import ADMIN, Security, all_secure
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import Auth, Settings, Tls
 
 

@@ -47,6 +47,7 @@ from holdfast.storage import (
     ticks,
     topics,
 )
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table, Writer
 from holdfast.v1 import bus_pb2, log_pb2, peer_pb2, quotas_pb2, topics_pb2
@@ -200,7 +201,7 @@ def _archive(writer: Writer) -> None:
     archive.write_object(
         writer, archive.ObjectRow(archive.take_number(writer), 9, b"history", START_US, size=90)
     )
-    archive.put_chunk(writer, archive.ChunkRow(9, 0, 10, 30, 1, 20, 70, b"c" * 16, *range(2, 13), b"d" * 16))
+    archive.put_chunk(writer, ChunkRow(9, 0, 10, 30, 1, 20, 70, b"c" * 16, *range(2, 13), b"d" * 16))
 
 
 def _backlog(writer: Writer) -> None:
@@ -223,7 +224,7 @@ def lines(level: int) -> list[str]:
             found += rows
         found.append(f"snapshot - {b''.join(snapshot.export(reader)).hex()}")
     if level >= SINCE[Table.CHUNKS]:
-        row = partitions.IndexRow(10, 2, 0, 0, 5, *range(11, 19), b"d" * 16, 19, removed=1, data=b"batch")
+        row = IndexRow(10, 2, 0, 0, 5, *range(11, 19), b"d" * 16, 19, removed=1, data=b"batch")
         found.append(f"archived_chunk - {zstandard.decompress(chunks.pack([row]).data).hex()}")
     frame = peer_pb2.PeerFrame(term=3, boot_id=9, forward_request=peer_pb2.ForwardRequest(id=1, op=b"op"))
     found.append(f"peer_frame - {encode_frame(frame).hex()}")

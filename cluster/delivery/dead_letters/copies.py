@@ -9,7 +9,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.common import redrives
 from holdfast.records import DecodedBatch, Headers
 from holdfast.storage import compactions, partitions, topics
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
 

@@ -9,7 +9,7 @@ from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
 from holdfast.cluster.group_definition import Definition
-from holdfast.cluster.state.names import live_group, replay_of
+from holdfast.cluster.names import live_group, replay_of
 from holdfast.common.trace_context import sampled_context, trace_id_of
 from holdfast.errors import UnknownTopicError
 from holdfast.storage import erasures, flow_keys, groups, partitions, retries, topics

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from holdfast import headers as names
-from holdfast.cluster.state.names import HIDDEN_PREFIX
+from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.common.redrives import is_copy
 from holdfast.records import DecodedBatch, encode_batch, partition_for
 from holdfast.storage.retries import MAX_ERRORS, MAX_TRACEBACK_BYTES, cut

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
 from holdfast.records import decode_batch
 from holdfast.storage import partitions
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
 #: The work of one step, in index rows. A record, or a KiB, that is decoded counts as ``_DECODED`` rows.

@@ -14,10 +14,10 @@ from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.cluster.state.group_view import definition_of, stored
-from holdfast.common.deletions import is_deletion, is_from_erase, judge_deletion
 from holdfast.common.redrives import addressee
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
+from holdfast.conditions.deletions import is_deletion, is_from_erase, judge_deletion
 from holdfast.headers import REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS, REDRIVE_TARGET
 from holdfast.records import decode_batch
 from holdfast.storage import acks, flow_keys, flows, groups, partitions, retries, topics

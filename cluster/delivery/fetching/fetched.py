@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from, runs
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.records import encode_batch
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 
 #: If less than half of a batch larger than this many bytes is wanted, that part is cut out.
 LARGE_BATCH = 16 << 10

@@ -7,9 +7,9 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
-from holdfast.common.deletions import is_deletion, judge_deletion
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
+from holdfast.conditions.deletions import is_deletion, judge_deletion
 from holdfast.storage.topics import TopicRow
 
 

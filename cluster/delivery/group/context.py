@@ -19,7 +19,7 @@ from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.budget import Budget
 from holdfast.errors import HoldfastError
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 

@@ -14,9 +14,15 @@ from holdfast.cluster.delivery.dead_letters.record_format import column
 from holdfast.cluster.delivery.events import RecordsSkipped
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.settling.pending import Charge
-from holdfast.common.deletions import PARSER_ERRORS, UNDECODABLE, is_deletion, is_from_erase, judge_deletion
 from holdfast.conditions import Condition, Subject
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
+from holdfast.conditions.deletions import (
+    PARSER_ERRORS,
+    UNDECODABLE,
+    is_deletion,
+    is_from_erase,
+    judge_deletion,
+)
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 from holdfast.text.places import format_place

@@ -20,8 +20,8 @@ from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.names import live_group
 from holdfast.cluster.results import Completed
-from holdfast.cluster.state.names import live_group
 from holdfast.errors import HoldfastError, LimitExceededError, NotDeliveredError, UnavailableError
 from holdfast.storage import members
 from holdfast.storage.damage import DamagedRowError

@@ -22,7 +22,7 @@ from holdfast.cluster.delivery.log.group_rows import (
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
-from holdfast.cluster.state.names import replay_of
+from holdfast.cluster.names import replay_of
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.errors import (
     FencedError,

@@ -14,7 +14,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.v1 import bus_pb2
 
 

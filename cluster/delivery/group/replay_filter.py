@@ -6,7 +6,7 @@ from holdfast.cluster.delivery.fetching.record_filter import Verdict
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.slices import may_lie_in
 from holdfast.common.time_window import event_window
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.partitions import outline_rows
 from holdfast.v1.replays_pb2 import ReplayDefinition
 

@@ -24,14 +24,14 @@ from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.names import live_group
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.names import live_group
 from holdfast.common import redrives
 from holdfast.conditions.budget import Budget
 from holdfast.storage import archive, groups, partitions, rewrites
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.partitions import IndexRow, PartitionState
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
 #: Records that are judged in one step, so that a large batch does not hold up other groups.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from holdfast.cluster import group_definition
-from holdfast.cluster.cuts import check_cut
+from holdfast.cluster.delivery.log.cuts import check_cut
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window

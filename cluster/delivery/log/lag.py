@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import unknown_group
-from holdfast.cluster.state.names import HIDDEN_PREFIX
 from holdfast.storage import acks, archive, bits, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader

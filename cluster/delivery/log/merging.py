@@ -25,7 +25,7 @@ from holdfast.common.time_window import TimeWindow
 from holdfast.errors import HoldfastError
 from holdfast.storage import partitions, topics
 from holdfast.storage.archive import NotLoadedError
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
 _UNLIMITED = 1 << 62

@@ -18,6 +18,7 @@ from holdfast.errors import StorageError, UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
 from holdfast.storage import archive, partitions, rewrites
 from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -157,7 +158,7 @@ def read_step(
     return step
 
 
-def _next_row(rows: Iterator[partitions.IndexRow], step: Step) -> partitions.IndexRow | None:
+def _next_row(rows: Iterator[IndexRow], step: Step) -> IndexRow | None:
     """Return the next row, or None. A step that has made progress ends at a chunk that is not cached."""
     try:
         return next(rows, None)
@@ -184,12 +185,12 @@ def read_all(reader: Reader, ref: PartitionRef) -> list[Slice]:
     return slices
 
 
-def size_with_blanks(row: partitions.IndexRow) -> int:
+def size_with_blanks(row: IndexRow) -> int:
     """Return the bytes of a batch and of its bitmap, which can be far larger than the compressed blanks."""
     return row.length + (row.removed.bit_length() + 7) // 8
 
 
-def size_when_read(reader: Reader, row: partitions.IndexRow) -> int:
+def size_when_read(reader: Reader, row: IndexRow) -> int:
     """Return the maximum bytes that ``read_step`` counts for a row.
 
     A batch that has lost records is stored compressed, and its runs are not.
@@ -219,7 +220,7 @@ def _add_runs(step: Step, stored: Slice, max_bytes: int) -> None:
     step.next_offset = stored.last + 1
 
 
-def _gap_error(reader: Reader, ref: PartitionRef, row: partitions.IndexRow) -> GapError:
+def _gap_error(reader: Reader, ref: PartitionRef, row: IndexRow) -> GapError:
     first, end = row.base_offset, row.next_offset
     for gap in archive.scan_gaps(reader, ref.topic_id, ref.partition, end):
         if (gap.partition, gap.first) != (ref.partition, end):

@@ -12,9 +12,9 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.events import RecordsLost
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.names import HIDDEN_PREFIX, is_hidden
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_positions import floors_of, reading_rules
-from holdfast.cluster.state.names import HIDDEN_PREFIX, is_hidden
 from holdfast.storage import acks, archive, bits, flow_keys, groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

@@ -20,8 +20,8 @@ from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.storage import archive, bits, partitions
 from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import records_pb2
 
@@ -87,7 +87,7 @@ def fetching_within(reader: Reader, window: TimeWindow | None) -> Reader:
     if window is None or window.basis == "append" or fetch is None or archive.read_location(reader) is None:
         return reader
 
-    def rows(chunk: archive.ChunkRow) -> Sequence[IndexRow]:
+    def rows(chunk: ChunkRow) -> Sequence[IndexRow]:
         outline = partitions.outline_rows(chunk)
         return fetch(chunk) if may_lie_in(window, outline[0]) else outline
 

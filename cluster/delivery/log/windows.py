@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import islice
 
-from holdfast.cluster.cuts import check_cut
+from holdfast.cluster.delivery.log.cuts import check_cut
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.state.catalog import range_error

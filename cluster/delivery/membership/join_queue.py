@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.log.group_rows import no_topic
 from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition, check, completed, conflict, to_message
-from holdfast.cluster.state.names import replay_of
+from holdfast.cluster.names import replay_of
 from holdfast.cluster.state.replay_view import unknown_replay
 from holdfast.errors import HoldfastError, UnknownGroupError
 from holdfast.v1 import bus_pb2, log_pb2

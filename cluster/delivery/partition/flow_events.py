@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.settled import Settled
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.v1 import bus_pb2
 
 

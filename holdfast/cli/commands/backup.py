@@ -27,8 +27,8 @@ from holdfast.text.sizes import counted, human_bytes
 if TYPE_CHECKING:
     import holdfast
     from holdfast import ArchiveGap
-    from holdfast.backup.catalog import Point
     from holdfast.backup.pruning import Pruned
+    from holdfast.backup_format.catalog import Point
 
 _TAKE = "take"
 #: Pruning reads all points and tables, so frequent backups do not prune each time.
@@ -194,10 +194,10 @@ def status(
 
     This command does not need a broker.
     """
-    from holdfast.backup.catalog import Catalog
-    from holdfast.backup.targets import open_target
+    from holdfast.backup_format.catalog import Catalog
     from holdfast.cli.output.printing import print_json
     from holdfast.errors import FailedPreconditionError
+    from holdfast.file_stores.targets import open_target
 
     limit = None if max_age is None else _duration(max_age, "--max-age")
     catalog = Catalog.existing(open_target(place), recent=True)
@@ -217,9 +217,9 @@ def status(
 @app.command("list")
 def list_points(place: Place, as_json: Json = False) -> None:
     """List the backups, and the log indexes and times that can be restored."""
-    from holdfast.backup.catalog import Catalog
-    from holdfast.backup.targets import open_target
+    from holdfast.backup_format.catalog import Catalog
     from holdfast.cli.output.printing import print_json, print_table
+    from holdfast.file_stores.targets import open_target
     from holdfast.text.time_text import format_time
 
     catalog = Catalog.existing(open_target(place))
@@ -258,8 +258,8 @@ def verify(place: Place, as_json: Json = False) -> None:
     The exit code is 1 if there are any.
     """
     from holdfast.backup import checking
-    from holdfast.backup.targets import open_target
     from holdfast.cli.output.printing import print_json
+    from holdfast.file_stores.targets import open_target
 
     shown = _Shown("read")
     try:
@@ -342,8 +342,8 @@ def restore(
     """
     require_broker_system("a restore")
     from holdfast.backup import restoring
-    from holdfast.backup.targets import open_target
     from holdfast.cli.output.printing import print_json
+    from holdfast.file_stores.targets import open_target
     from holdfast.text.time_text import format_time
 
     time_us = None if time is None else parse_moment(time, "--time")

@@ -17,8 +17,7 @@ from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
     from holdfast.cluster.lost_records import LostRecords
-    from holdfast.storage.archive import ChunkRow
-    from holdfast.storage.partitions import IndexRow
+    from holdfast.storage.batch_rows import ChunkRow, IndexRow
     from holdfast.storage.port import Reader
     from holdfast.storage.topics import TopicRow
     from holdfast.v1 import records_pb2
@@ -101,7 +100,7 @@ class _Downloads:
     """
 
     def __init__(self, r: Reader) -> None:
-        from holdfast.backup.targets import open_target
+        from holdfast.file_stores.targets import open_target
 
         self._r = r
         self._target_at = lru_cache(1)(open_target)

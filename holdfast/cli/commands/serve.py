@@ -99,6 +99,6 @@ def serve(
     from holdfast.rpc.settings import load
 
     settings = load(config, overrides=overrides)
-    from holdfast.rpc.broker import run
+    from holdfast.rpc.process.main import run
 
     run(settings)

@@ -75,7 +75,8 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
         ConfigurationError: there is no such context.
         typer.BadParameter: an address is none.
     """
-    from holdfast.common.target import Target, find
+    from holdfast.common.contexts import find
+    from holdfast.common.target import Target
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
     target = find(given, CONTEXT.get(), os.environ)

@@ -54,8 +54,8 @@ from holdfast.conditions import Condition
 from holdfast.errors import HoldfastError
 
 if TYPE_CHECKING:
-    from holdfast.backup.catalog import Point
-    from holdfast.backup.taking import Report
+    from holdfast.backup_format.catalog import Point
+    from holdfast.client.calls.backup_taking import Report
 
 
 class BlockingCalls:

@@ -184,8 +184,8 @@ class ArchiveCalls(Calls):
             StorageError: there is no backup, or it cannot be read.
             PermissionDeniedError: the caller is not an administrator.
         """
-        from holdfast.backup.catalog import Catalog  # noqa: PLC0415  (most programs read no backups)
-        from holdfast.backup.targets import open_target  # noqa: PLC0415
+        from holdfast.backup_format.catalog import Catalog  # noqa: PLC0415  (most programs read no backups)
+        from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 
         if not _objects_of(report):
             return []

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from holdfast.client.calls.base import Calls
 
 if TYPE_CHECKING:
-    from holdfast.backup.catalog import Point
-    from holdfast.backup.taking import Report
+    from holdfast.backup_format.catalog import Point
+    from holdfast.client.calls.backup_taking import Report
 
 
 class BackupCalls(Calls):
@@ -36,7 +36,7 @@ class BackupCalls(Calls):
             HoldfastError: no broker could serve the copy.
         """
         # Imported here: most programs take no backups.
-        from holdfast.backup.taking import Taking  # noqa: PLC0415
-        from holdfast.backup.targets import open_target  # noqa: PLC0415
+        from holdfast.client.calls.backup_taking import Taking  # noqa: PLC0415
+        from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 
         return await Taking(self._connected, open_target(place), full=full, report=report).run()

@@ -22,7 +22,7 @@ from holdfast.client.model.round_trips import IgnoredFields
 from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.endpoint import GET_TOPIC, Method
-from holdfast.common.deletions import is_deletion
+from holdfast.conditions.deletions import is_deletion
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,

@@ -17,7 +17,7 @@ from holdfast.client.handlers.signature import CONTEXT, Values
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.handler_errors import CommitFailed, PayloadError, RecordTaken, check_delay
 from holdfast.client.model.types import Record
-from holdfast.common.deletions import is_deletion
+from holdfast.conditions.deletions import is_deletion
 from holdfast.errors import (
     AlreadySettledError,
     FencedError,

@@ -19,7 +19,7 @@ from holdfast.client.handlers.job import Decision, Job, Warn, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
-from holdfast.common.deletions import PARSER_ERRORS
+from holdfast.conditions.deletions import PARSER_ERRORS
 from holdfast.errors import HoldfastError
 from holdfast.text.places import format_place
 from holdfast.v1 import bus_pb2

@@ -26,8 +26,8 @@ from holdfast.client.publishing.batches import (
 )
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.settlement import OnSettled, Settlement
+from holdfast.codec.wire_format import varint
 from holdfast.common.collector import CollectorPause
-from holdfast.common.wire_format import varint
 from holdfast.errors import HoldfastError, InvalidArgumentError, RecordTooLargeError
 from holdfast.records import Compression, Headers
 from holdfast.v1 import bus_pb2

@@ -12,7 +12,7 @@ from operator import itemgetter
 
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.telemetry.record_traces import traces_of
-from holdfast.common.wire_format import varint
+from holdfast.codec.wire_format import varint
 from holdfast.errors import HoldfastError, SchemaError
 from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_parts
 from holdfast.v1 import bus_pb2

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from holdfast.common.wire_format import OpenBatch, open_batch, read_varint
+from holdfast.codec.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2, records_pb2
 
 #: Responses that begin with a smaller batch are parsed faster by protobuf, copies and all.

@@ -9,7 +9,7 @@ from typing import Any, Literal
 import pyarrow as pa
 
 from holdfast import Batch, PayloadError
-from holdfast.common.deletions import NO_DATA
+from holdfast.conditions.deletions import NO_DATA
 from holdfast.integrations.arrow.values import BINARY, Converter
 from holdfast.integrations.event_attributes import data_of
 from holdfast.text.places import format_place

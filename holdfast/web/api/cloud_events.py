@@ -17,7 +17,7 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from holdfast import Record
-from holdfast.common.deletions import NO_DATA, is_event_without_data
+from holdfast.conditions.deletions import NO_DATA, is_event_without_data
 from holdfast.headers import EVENT_EMPTY, EVENT_FORM
 from holdfast.integrations.event_attributes import ATTRIBUTE, HEADER_OF, REQUIRED, attributes_of, data_of
 from holdfast.web.api.bodies import JSON, decode, invalid, media_type, parse_time

@@ -24,7 +24,8 @@ from holdfast.errors import HoldfastError
 from holdfast.settings.groups import ACK_TIMEOUT_BOUNDS
 from holdfast.text.durations import parse_seconds
 from holdfast.web import errors
-from holdfast.web.api import cloud_events, counting
+from holdfast.web.api import cloud_events
+from holdfast.web.api import json_limits as counting
 from holdfast.web.api.bodies import JSON, NAME_PATTERN, Name, Strict, decode, invalid, read_body
 from holdfast.web.api.cloud_events import CloudEvent
 from holdfast.web.api.ignored import name_ignored

@@ -7,7 +7,7 @@ import re
 
 from holdfast.text.json_lines import json_text
 from holdfast.text.text_input import utf8_lines
-from holdfast.web.api import counting
+from holdfast.web.api import json_limits as counting
 from holdfast.web.refusals import check_limit
 
 NDJSON = "application/x-ndjson"

@@ -17,7 +17,8 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.headers import TRACEPARENT, TRACESTATE
-from holdfast.web.api import cloud_events, counting, lines
+from holdfast.web.api import cloud_events, lines
+from holdfast.web.api import json_limits as counting
 from holdfast.web.api.bodies import (
     JSON,
     Name,

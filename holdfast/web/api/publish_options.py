@@ -14,7 +14,7 @@ from pydantic import BaseModel, Field
 from holdfast.headers import TRACEPARENT, TRACESTATE
 from holdfast.text.arguments import parsing
 from holdfast.text.durations import parse_seconds
-from holdfast.web.api import counting
+from holdfast.web.api import json_limits as counting
 from holdfast.web.api.bodies import invalid, with_plus
 from holdfast.web.api.records import Header, NewRecord
 from holdfast.web.api.times import read_due, read_timestamp

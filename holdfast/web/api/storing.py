@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from holdfast import Ack, Client, Delayed
 from holdfast.web.api.bodies import invalid
-from holdfast.web.api.counting import MAX_HEADERS
+from holdfast.web.api.json_limits import MAX_HEADERS
 from holdfast.web.api.records import NewRecord
 from holdfast.web.refusals import check_limit
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from holdfast.cluster.names import check_pattern
 from holdfast.cluster.state.access_view import Grant, read_grants, read_token, read_tokens
-from holdfast.cluster.state.names import check_pattern
 from holdfast.common import tokens
 from holdfast.common.identities import check_identity
 from holdfast.rpc.access.audit import AuditEvent

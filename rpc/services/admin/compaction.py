@@ -7,7 +7,7 @@ import logging
 from dataclasses import dataclass, field
 
 from holdfast.cluster.compaction.reclaiming import Reclaiming
-from holdfast.cluster.state.names import check_name
+from holdfast.cluster.names import check_name
 from holdfast.errors import FailedPreconditionError, OverloadedError, UnavailableError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import on_topic

@@ -9,9 +9,9 @@ from itertools import islice
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
+from holdfast.cluster.names import check_name
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.trials import Explanation, Trial
-from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.route_ops import check_definition
 from holdfast.cluster.state.route_view import (
     StoredRoute,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from holdfast.cluster.state.names import AUDIT_TOPIC
+from holdfast.cluster.names import AUDIT_TOPIC
 from holdfast.cluster.state.schedules import read_schedule
 from holdfast.cluster.state.schemas import read_schema
 from holdfast.cluster.topic_schema import TopicSchema

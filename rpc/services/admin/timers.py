@@ -6,8 +6,8 @@ import struct
 from collections.abc import Iterator
 from itertools import islice
 
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.delays import check_delayed_name
-from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.schedules import find_schedule, read_schedule
 from holdfast.cluster.timers import timetable
 from holdfast.headers import SCHEDULE

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.later_fields import PARTIAL_UPDATES
-from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.errors import FailedPreconditionError, OverloadedError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent

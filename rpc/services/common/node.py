@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
-from holdfast.backup.targets import check_outside
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import Clock, EventSink
@@ -17,6 +16,7 @@ from holdfast.cluster.results import EngineStatus
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.pacer import Pacer
 from holdfast.errors import NoLeaderError
+from holdfast.file_stores.targets import check_outside
 from holdfast.records import BatchLimits
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Need, Policy

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from holdfast.cluster.cuts import applied_history
+from holdfast.cluster.delivery.log.cuts import applied_history
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
 from holdfast.cluster.group_definition import Definition, starting_at
 from holdfast.rpc.access.rules import Free

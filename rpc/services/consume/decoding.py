@@ -8,7 +8,7 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.common.time_window import TimeWindow
 from holdfast.records import DecodedBatch, decode_batch
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.v1 import records_pb2
 
 #: What a record takes on the wire besides key, value, topic and headers, about.

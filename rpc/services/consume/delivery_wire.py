@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import runs_of
 from holdfast.cluster.delivery.log.slices import Slice
-from holdfast.common.wire_format import varint
+from holdfast.codec.wire_format import varint
 from holdfast.records import decode_batch
 from holdfast.rpc.services.consume.decoding import add_records
 from holdfast.storage import bits

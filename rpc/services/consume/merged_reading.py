@@ -6,7 +6,7 @@ from collections import Counter, deque
 
 from msgspec.structs import replace
 
-from holdfast.cluster.cuts import Reached, check_cut, check_offsets
+from holdfast.cluster.delivery.log.cuts import Reached, check_cut, check_offsets
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.merging import MergedLog, Span, interleaving
 from holdfast.cluster.delivery.log.reading import PartitionRef, topic_deleted

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from holdfast.cluster.delivery.group.settle_handler import MAX_EXTENSION_MS
-from holdfast.cluster.state.names import check_name
+from holdfast.cluster.names import check_name
 from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError, OverloadedError
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.policy import Need

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from holdfast.cluster.cuts import Reached, check_offsets
 from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
+from holdfast.cluster.delivery.log.cuts import Reached, check_offsets
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import (
     GapError,
@@ -44,7 +44,8 @@ from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, re
 from holdfast.rpc.services.consume.merged_reading import MergedReading
 from holdfast.rpc.services.consume.replay_options import check_options
 from holdfast.storage import partitions, topics
-from holdfast.storage.archive import ChunkRow, NotLoadedError
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

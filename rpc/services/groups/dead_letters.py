@@ -12,7 +12,7 @@ from typing import Literal
 
 from holdfast.cluster.delivery.dead_letters.redrive import Found, settle_step
 from holdfast.cluster.delivery.events import DeadRecord
-from holdfast.cluster.state.names import check_name
+from holdfast.cluster.names import check_name
 from holdfast.common.trace_context import sampled_context, trace_id_of
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
 from holdfast.rpc.access.audit import AuditEvent

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cluster.delivery.group.diagnosis import diagnose
-from holdfast.cluster.state.names import check_name
+from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.services.common.service import Service, call

@@ -13,8 +13,8 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
     read_record,
 )
 from holdfast.cluster.delivery.group.stuck import member_name
+from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.routing.trail import RouteTrail
-from holdfast.cluster.state.names import check_name, is_hidden
 from holdfast.cluster.state.route_view import StoredRoute, scan_routes
 from holdfast.conditions.budget import Evaluator
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from holdfast.cluster.delivery.log.lag import FlowLag, Key, LagReader
+from holdfast.cluster.names import MAX_NAME, check_name, is_hidden
 from holdfast.cluster.state.group_view import unknown_group
-from holdfast.cluster.state.names import MAX_NAME, check_name, is_hidden
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.service import Service, call

@@ -11,8 +11,8 @@ from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.replay_windows import choose_topics, window_of
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.group_definition import Definition, check_sources
+from holdfast.cluster.names import check_name, check_replay_name
 from holdfast.cluster.state.group_view import definition_of
-from holdfast.cluster.state.names import check_name, check_replay_name
 from holdfast.cluster.state.replay_ops import check_can_replay, is_repeat
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, scan_replays, unknown_replay
 from holdfast.conditions import Condition

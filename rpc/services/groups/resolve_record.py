@@ -15,9 +15,9 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import Place, is_settled
 from holdfast.cluster.delivery.events import RecordsDied
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.group_view import definition_of
-from holdfast.cluster.state.names import check_name
-from holdfast.common.deletions import is_from_erase
+from holdfast.conditions.deletions import is_from_erase
 from holdfast.errors import (
     AlreadySettledError,
     FailedPreconditionError,

@@ -7,8 +7,8 @@ from functools import partial
 
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.names import check_name, check_replay_name
 from holdfast.cluster.state.group_view import stored, unknown_group
-from holdfast.cluster.state.names import check_name, check_replay_name
 from holdfast.cluster.state.replay_view import find_replay, unknown_replay
 from holdfast.cluster.state.retry_view import Place, waiting
 from holdfast.rpc.access.audit import AuditEvent

@@ -15,9 +15,9 @@ from holdfast.cluster import group_definition
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
+from holdfast.cluster.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
 from holdfast.cluster.state.group_ops import check_dead_letter_topic
 from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
-from holdfast.cluster.state.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
 from holdfast.errors import FailedPreconditionError, UnknownPartitionError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.consuming import to_define

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.names import is_hidden
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.monitoring.near_pause import near_pause

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from holdfast.cluster.delivery.dead_letters.whereabouts import Place, read_record
 from holdfast.cluster.delivery.group.stuck import Stuck, find_stuck
-from holdfast.cluster.state.names import check_name
+from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import msgspec
 
-from holdfast.common.wire_format import OpenBatch, open_batch, read_varint
+from holdfast.codec.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2
 
 #: Smaller requests are parsed faster by protobuf, copies and all.

@@ -15,8 +15,8 @@ from contextlib import contextmanager, suppress
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Ordering
+from holdfast.cluster.names import check_name
 from holdfast.cluster.state.group_view import definition_of
-from holdfast.cluster.state.names import check_name
 from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import (
     AlreadySettledError,

@@ -9,9 +9,9 @@ import grpc
 import pytest
 
 from holdfast import backup
-from holdfast.backup import taking
 from holdfast.backup.new_archive import NewArchive
 from holdfast.cli.commands import backup as commands
+from holdfast.client.calls import backup_taking as taking
 from holdfast.errors import (
     ConfigurationError,
     FailedPreconditionError,

@@ -11,7 +11,6 @@ import grpc
 import pytest
 import typer
 
-from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.cli.commands.recover import recover
@@ -22,10 +21,11 @@ from holdfast.errors import (
     InvalidArgumentError,
     UnavailableError,
 )
+from holdfast.file_stores.targets import Directory
 from holdfast.rpc.archive.object_search import ObjectSearch
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.storage import erasures, topics
 from holdfast.storage.archive import scan_chunks

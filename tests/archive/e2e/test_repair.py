@@ -10,11 +10,11 @@ import pytest
 import holdfast
 import holdfast.backup
 from holdfast.backup import restoring
-from holdfast.backup.targets import Directory
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.archive import ownership
 from holdfast.errors import FailedPreconditionError, StorageError
+from holdfast.file_stores.targets import Directory
 from holdfast.rpc.archive.repair import ArchiveRepairService
 from holdfast.v1.archive_pb2 import RepairObjectRequest
 from tests.support.archiving_broker import KEY, archiving, files, holds_key, running

@@ -13,16 +13,16 @@ import pytest
 import holdfast
 from holdfast import GroupDefinition
 from holdfast.backup import points, restore, verify
-from holdfast.backup.catalog import Catalog
-from holdfast.backup.segments import LogWriter
-from holdfast.backup.taking import Taking
-from holdfast.backup.targets import Directory
+from holdfast.backup_format.catalog import Catalog
+from holdfast.backup_format.segments import LogWriter
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import Security
+from holdfast.client.calls.backup_taking import Taking
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import DataDirectoryError, FailedPreconditionError, StorageError, StorageFullError
-from holdfast.rpc.broker import Broker
+from holdfast.file_stores.targets import Directory
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.storage import identity, journal
 from holdfast.storage.port import Reader, Table
@@ -289,7 +289,7 @@ async def test_backups_taken_under_load_are_whole(tmp_path: Path, monkeypatch: p
 
 
 async def test_frequent_backups_leave_few_points(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("holdfast.backup.catalog._MANY", 2)
+    monkeypatch.setattr("holdfast.backup_format.catalog._MANY", 2)
     async with running(tmp_path / "live") as (broker, bus):
         await bus.create_topic("t")
         for number in range(6):

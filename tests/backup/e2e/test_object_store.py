@@ -18,10 +18,10 @@ import pytest
 
 import holdfast
 from holdfast.backup import prune, restore, verify
-from holdfast.backup.targets import open_target
 from holdfast.chaos.s3.servers import FileServer
 from holdfast.errors import ConfigurationError, FailedPreconditionError, StorageError
-from holdfast.rpc.broker import Broker
+from holdfast.file_stores.targets import open_target
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from tests.backup.e2e.test_backup import running
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from holdfast.backup.object_store import ObjectStore
 from holdfast.errors import StorageError
+from holdfast.file_stores.object_store import ObjectStore
 from tests.support.odd_store import odd_store
 
 URL = "s3://bucket/bus"

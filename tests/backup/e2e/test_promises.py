@@ -12,11 +12,9 @@ import pytest
 
 import holdfast
 from holdfast.backup import points, restore, restoring, verify
-from holdfast.backup.catalog import Catalog
-from holdfast.backup.layout import MARKER
-from holdfast.backup.taking import Taking
-from holdfast.backup.targets import Directory
+from holdfast.backup_format.catalog import Catalog
 from holdfast.cli.run import run
+from holdfast.client.calls.backup_taking import Taking
 from holdfast.cluster.results import Role
 from holdfast.errors import (
     DataDirectoryError,
@@ -25,6 +23,8 @@ from holdfast.errors import (
     StorageError,
     StorageFullError,
 )
+from holdfast.file_stores.layout import MARKER
+from holdfast.file_stores.targets import Directory
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process import node_services

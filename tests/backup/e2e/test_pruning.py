@@ -12,11 +12,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from holdfast.backup import catalog, points, prune, pruning, restore, verify
-from holdfast.backup.targets import Directory
+from holdfast.backup import points, prune, pruning, restore, verify
+from holdfast.backup_format import catalog
 from holdfast.cli.commands import backup as command
 from holdfast.cli.run import run
 from holdfast.errors import StorageError
+from holdfast.file_stores.targets import Directory
 from tests.backup.e2e.test_backup import now, published, restored_state, running
 
 

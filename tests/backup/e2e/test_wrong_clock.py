@@ -10,8 +10,8 @@ import pytest
 import holdfast
 from holdfast.backup import restore
 from holdfast.cluster.levels import LATEST
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.clock import SystemClock
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from tests.support.waiting import eventually
 

@@ -18,7 +18,7 @@ import pytest
 from holdfast.chaos.security import open_channel
 from holdfast.errors import ConfigurationError, DataDirectoryError, PortInUseError
 from holdfast.records import encode_batch
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import load, make
 from holdfast.storage.identity import NEWEST_FORMAT
 from holdfast.storage.port import Table

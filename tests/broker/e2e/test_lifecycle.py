@@ -20,7 +20,7 @@ import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.errors import StorageError, UnavailableError
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 from tests.support.brokers import Client, error_of, publish_request, single, three
@@ -184,7 +184,7 @@ async def test_a_failed_engine_ends_the_service(tmp_path: Path, monkeypatch: pyt
 SERVE = """
 import sys
 import urllib.request
-from holdfast.rpc.broker import run
+from holdfast.rpc.process.main import run
 from holdfast.rpc.settings import load
 run(load(env={}, overrides=dict(arg.split("=", 1) for arg in sys.argv[1:])))
 """

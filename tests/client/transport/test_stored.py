@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.client.transport.stored import ReplayMessage, open_replay, parse_replay
-from holdfast.common.wire_format import OpenBatch
+from holdfast.codec.wire_format import OpenBatch
 from holdfast.records import encode_batch
 from holdfast.v1 import bus_pb2, records_pb2
 

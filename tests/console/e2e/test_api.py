@@ -11,7 +11,8 @@ from cloudevents.core.bindings import http as binding
 from cloudevents.core.v1.event import CloudEvent
 
 from holdfast import GroupDefinition
-from holdfast.web.api import counting, replay
+from holdfast.web.api import json_limits as counting
+from holdfast.web.api import replay
 from tests.support.console import next_event, ok, refusal, serve
 
 pytestmark = pytest.mark.not_with_secure("the console has no certificate; test_sign_in.py uses tokens")

@@ -13,8 +13,8 @@ from holdfast import backup
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.run import run
 from holdfast.errors import InvalidArgumentError, StorageError, StorageFullError, UnknownTopicError
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.rpc.telemetry.gauges import GroupsMoment, text
 from holdfast.rpc.telemetry.source import read_gauges

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.rpc.services.consume.delivery_wire import batches_field, delivery_response, replay_response
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.v1 import bus_pb2, records_pb2
 
 TOPIC = "flights"

@@ -25,7 +25,7 @@ from holdfast.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, groups_pb2_grpc, log_pb2
 from tests.support.brokers import single, three
 

@@ -21,11 +21,11 @@ import pytest
 
 import holdfast
 from holdfast import Retry
-from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.archive.ownership import trace_name
 from holdfast.errors import DeadlineExceededError
+from holdfast.file_stores.targets import Directory
 from holdfast.operations.checkup import check_up
 from tests.support.shell import environment
 from tests.support.waiting import eventually

@@ -17,7 +17,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.recovery import apply_rest
 from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.operations import OPERATIONS
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.storage import configuration, journal
 from holdfast.storage.identity import open_existing, open_store
 from holdfast.storage.port import Table

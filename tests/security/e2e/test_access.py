@@ -13,8 +13,8 @@ import grpc
 import pytest
 
 from holdfast.common import tokens
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.consume.replay import ReplayService
 from holdfast.v1 import (
     access_pb2,

@@ -19,8 +19,8 @@ import holdfast.v1
 from holdfast.certificates import Issued
 from holdfast.client.transport.failures import failure_of, from_rpc
 from holdfast.common import tokens
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.process.node_services import RULES
 from holdfast.rpc.services.consume.receive_tokens import Token
 from holdfast.v1 import (

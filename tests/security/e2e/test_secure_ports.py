@@ -13,10 +13,10 @@ import pytest
 
 from holdfast.certificates import Authority, Issued
 from holdfast.errors import ConfigurationError
-from holdfast.rpc.broker import Broker
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process import server
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, groups_pb2_grpc

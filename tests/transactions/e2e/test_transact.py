@@ -14,7 +14,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain
 from holdfast.errors import AlreadySettledError, TransactionRefusedError
-from holdfast.rpc.broker import Broker
+from holdfast.rpc.process.broker import Broker
 from holdfast.storage import topics
 from holdfast.v1 import bus_pb2, cluster_pb2, log_pb2, records_pb2
 from tests.support.brokers import Client, error_of, single, three

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import holdfast
-from holdfast.backup.targets import Directory
+from holdfast.file_stores.targets import Directory
 from tests.support.brokers import single
 
 KEPT = sorted((Path(__file__).parents[2] / "golden" / "data").glob("*.tar.xz"))

@@ -111,7 +111,7 @@ async def check_replicas(cluster: LocalCluster, published: dict[str, int]) -> No
 
 @pytest.mark.slow
 def test_a_released_process_runs_released_code(released_tree: Path) -> None:
-    program = "import holdfast, holdfast.rpc.broker as b; print(holdfast.__file__, b.__file__, sep='\\n')"
+    program = "import holdfast, holdfast.rpc.settings as b; print(holdfast.__file__, b.__file__, sep='\\n')"
     done = subprocess.run(
         [sys.executable, "-c", program],
         env=os.environ | released.environment(released_tree),

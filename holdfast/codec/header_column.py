@@ -11,7 +11,7 @@ from functools import cache, lru_cache
 from itertools import chain, repeat, starmap
 from operator import attrgetter, lt, sub
 
-from holdfast.common.wire_format import varint
+from holdfast.codec.wire_format import varint
 from holdfast.errors import MalformedBatchError
 from holdfast.v1 import header_views_pb2, records_pb2
 

@@ -13,14 +13,14 @@ from contextlib import ExitStack
 
 import grpc
 
-from holdfast.backup.catalog import Catalog, Digest, Point, Segment, ordered, unbroken_from
-from holdfast.backup.objects import ObjectWriter, unlist_damaged
-from holdfast.backup.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
-from holdfast.backup.targets import Target
+from holdfast.backup_format.catalog import Catalog, Digest, Point, Segment, ordered, unbroken_from
+from holdfast.backup_format.objects import ObjectWriter, unlist_damaged
+from holdfast.backup_format.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.common.runs import runs_of
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
+from holdfast.file_stores.port import Target
 from holdfast.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)

@@ -557,18 +557,6 @@ class Broker:
             asyncio.get_running_loop().call_later(_FAREWELL_S, self._on_failure, error)
 
 
-def run(settings: Settings) -> None:
-    """A broker process: blocks until SIGTERM or SIGINT, then stops in good order.
-
-    Raises:
-        HoldfastError: as ``Broker.start``.
-        SystemExit: status 1, when the engine has failed.
-    """
-    from holdfast.rpc.process import main as process  # noqa: PLC0415  (it imports this module)
-
-    process.run(settings)
-
-
 def _pair(address: Address) -> tuple[str, int]:
     return address.host, address.port
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from holdfast.backup.targets import Target
 from holdfast.errors import ConfigurationError, StorageError
+from holdfast.file_stores.port import Target
 
 #: The library retries after 5xx answers, timeouts and broken connections. Only its message says that it did,
 #: or that a connection failed in the middle of an answer. S3 reports a stalled or cut upload and a concurrent

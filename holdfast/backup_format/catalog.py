@@ -14,9 +14,9 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from holdfast.backup.layout import MARKER, OBJECT_NAME, holds_other_files, is_backup_file
-from holdfast.backup.targets import Target
 from holdfast.errors import FailedPreconditionError, StorageError
+from holdfast.file_stores.layout import MARKER, OBJECT_NAME, holds_other_files, is_backup_file
+from holdfast.file_stores.port import Target
 from holdfast.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)

@@ -12,11 +12,9 @@ import re
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Protocol
 
-from holdfast.backup.layout import MARKER, holds_other_files, is_backup_file
 from holdfast.common.flushing import flush_directory, flush_file, make_directory
 from holdfast.common.ownership import inherit_owner
 from holdfast.common.portability import exclusive_lock
@@ -27,6 +25,8 @@ from holdfast.errors import (
     StorageError,
     StorageFullError,
 )
+from holdfast.file_stores.layout import MARKER, holds_other_files, is_backup_file
+from holdfast.file_stores.port import Target
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]+)://", re.IGNORECASE)
 _LOCK = ".lock"
@@ -34,60 +34,6 @@ _UNFINISHED = ".part"
 #: File systems create this folder in their root, and only root may read it.
 _LOST_AND_FOUND = "lost+found"
 _RESOLVE_S = 1.0
-
-
-class Target(Protocol):
-    """Holds files by name. Several threads may use it at once, but only one may write a given file."""
-
-    #: An answer has shown that the store keeps old versions, so ``delete`` removes no bytes.
-    keeps_versions: bool = False
-
-    def read(self, name: str) -> bytes:
-        """The content of a file.
-
-        Raises:
-            StorageError: there is none of this name, or it cannot be read.
-        """
-        ...
-
-    def read_range(self, name: str, start: int, length: int) -> bytes:
-        """Return a part of a file, which is shorter if the file ends early. The errors are as in ``read``."""
-        return self.read(name)[start : start + length]
-
-    def write(self, name: str, data: bytes) -> None:
-        """Keep a file: whole and durable on return.
-
-        Raises:
-            StorageFullError: no room; nothing of it is kept.
-            StorageError: any other failure.
-        """
-        ...
-
-    def create(self, name: str, data: bytes) -> bool:
-        """Write a file unless its name is taken, and tell whether it was written. Writers may compete."""
-        ...
-
-    def names(self, folder: str = "") -> list[str]:
-        """Names of all files, or of those in a folder, sorted."""
-        ...
-
-    def sizes(self) -> dict[str, int]:
-        """List all files with their sizes."""
-        ...
-
-    def delete(self, name: str) -> None: ...
-
-    def remove_unfinished(self) -> None:
-        """Remove the files that interrupted backups left half-written. No other backup may be running."""
-        ...
-
-    def writing(self) -> AbstractContextManager[bool]:
-        """Around a backup; true where no other one can run at the same time.
-
-        Raises:
-            FailedPreconditionError: another one is running, or the target is known to hold other files.
-        """
-        ...
 
 
 def open_target(place: str | os.PathLike[str]) -> Target:
@@ -101,7 +47,7 @@ def open_target(place: str | os.PathLike[str]) -> Target:
         raise ConfigurationError("a backup needs a directory or a URL")
     if (path := _directory_of(text)) is not None:
         return Directory(path)
-    from holdfast.backup.object_store import ObjectStore  # noqa: PLC0415  (its library is an extra)
+    from holdfast.file_stores.object_store import ObjectStore  # noqa: PLC0415  (its library is an extra)
 
     return ObjectStore(text)
 

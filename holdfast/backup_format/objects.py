@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import hashlib
 
-from holdfast.backup.catalog import Catalog, DamagedFileError
-from holdfast.backup.layout import object_name
+from holdfast.backup_format.catalog import Catalog, DamagedFileError
 from holdfast.errors import CorruptBatchError
+from holdfast.file_stores.layout import object_name
 from holdfast.v1 import cluster_pb2
 
 

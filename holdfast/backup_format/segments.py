@@ -21,10 +21,10 @@ from typing import NamedTuple
 import google_crc32c
 import zstandard
 
-from holdfast.backup.catalog import DamagedFileError, File, Segment
-from holdfast.backup.layout import LOG_NAME
-from holdfast.backup.targets import Target
+from holdfast.backup_format.catalog import DamagedFileError, File, Segment
 from holdfast.errors import CorruptBatchError, StorageError
+from holdfast.file_stores.layout import LOG_NAME
+from holdfast.file_stores.port import Target
 
 #: Content of one file, about, before it is compressed; a larger entry makes a larger file.
 FILE_BYTES = 16 << 20

@@ -1,0 +1,1 @@
+"""Reads and writes the files of a backup, for the client and for restores."""

@@ -1,0 +1,1 @@
+"""Encodes and decodes parts of protobuf messages by hand, where message objects are too slow."""
