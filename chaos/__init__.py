@@ -1,1 +1,1 @@
-"""Part of Holdfast; see the folder's DESIGN.md."""
+"""Searches for faults with a simulator, drills on real brokers, and a checker of histories."""

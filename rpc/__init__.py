@@ -1,1 +1,1 @@
-"""Part of Holdfast; see the folder's DESIGN.md."""
+"""Turns the engine into a broker: its gRPC services, its jobs and its links to other brokers."""

@@ -43,7 +43,7 @@ _FRAMES: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("holdfast/rpc/node/bridge.py", (), "hand-over between engine and loop"),
     ("holdfast/rpc/services/publish/publish_request.py", (), "publish: parse, check, frame"),
     ("holdfast/rpc/services/publish/bus_publish.py", (), "publish: handler"),
-    ("holdfast/rpc/services/common/intake.py", (), "publish: handler"),
+    ("holdfast/rpc/runtime/intake.py", (), "publish: handler"),
     ("holdfast/rpc/services/consume/replay.py", (), "replay: handler"),
     ("holdfast/rpc/services/consume/delivery_wire.py", (), "replay: handler"),
     ("holdfast/rpc/", (), "broker: other"),

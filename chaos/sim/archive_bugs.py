@@ -8,10 +8,10 @@ from contextlib import AbstractContextManager
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.state import archive_ops
-from holdfast.rpc.archive.bucket import MemoryBucket
-from holdfast.rpc.archive.cleaning import Cleaner
-from holdfast.rpc.archive.engine import Archive
-from holdfast.rpc.archive.jobs import ArchiveCleaning
+from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.cleaning import Cleaner
+from holdfast.rpc.features.archive.engine import Archive
+from holdfast.rpc.features.archive.jobs import ArchiveCleaning
 
 
 def _evicts_before_upload() -> AbstractContextManager[None]:

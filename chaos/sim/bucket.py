@@ -8,7 +8,7 @@ from collections.abc import Callable
 from holdfast.chaos.sim.world import TICKS, World
 from holdfast.cluster.archive.ownership import MARKER
 from holdfast.errors import UnavailableError
-from holdfast.rpc.archive.bucket import MemoryBucket, MissingObjectError
+from holdfast.rpc.features.archive.bucket import MemoryBucket, MissingObjectError
 from holdfast.storage import archive, chunks
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader

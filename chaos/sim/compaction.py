@@ -19,7 +19,7 @@ from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_all
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.records import decode_batch
-from holdfast.rpc.services.common import compactor
+from holdfast.rpc.features.compaction import engine as compactor
 from holdfast.storage import topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader

@@ -10,8 +10,8 @@ from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.erasure import search, vacuum
 from holdfast.cluster.state import erase
-from holdfast.rpc.jobs.erasing import Erasing
-from holdfast.rpc.services.admin.erasures import ErasureService
+from holdfast.rpc.features.erasure.job import Erasing
+from holdfast.rpc.features.erasure.service import ErasureService
 from holdfast.storage import erasures, journal
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader

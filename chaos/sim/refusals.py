@@ -15,7 +15,7 @@ from holdfast.errors import OverloadedError
 from holdfast.rpc.overload.admission import Admission
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.overload.quotas import Parts
-from holdfast.rpc.services.common.intake import Intake, Ticket
+from holdfast.rpc.runtime.intake import Intake, Ticket
 from holdfast.rpc.services.publish import reservation
 
 #: Brokers are overloaded for the first part of each period, in seconds.

@@ -25,7 +25,7 @@ from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.settings import Archive, Limits, Maintenance, Member, Settings, Tls
 from holdfast.storage.damage import DamagedRowError
 

@@ -1,1 +1,1 @@
-"""Part of Holdfast; see the folder's DESIGN.md."""
+"""Replicates the log with Raft: elections, appends, snapshots and changes of membership."""

@@ -1,1 +1,1 @@
-"""Part of Holdfast; see the folder's DESIGN.md."""
+"""Applies the log's operations to the store, by rules that give every broker the same result."""

@@ -28,7 +28,7 @@ from holdfast.errors import (
     NoLeaderError,
     UnknownTopicError,
 )
-from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.storage import archive, chunks, journal, partitions, topics
 from holdfast.storage.batch_rows import ChunkRow, IndexRow

@@ -15,13 +15,13 @@ from holdfast.cluster.results import Completed, EngineStatus, LevelStatus, Progr
 from holdfast.cluster.state.machine import Applied
 from holdfast.conditions.pacer import Pacer
 from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError
-from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
-from holdfast.rpc.services.common.coordinator import Coordinator
-from holdfast.rpc.services.common.group_host import GroupHost, SessionClaim
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.coordinator import Coordinator
+from holdfast.rpc.runtime.group_host import GroupHost, SessionClaim
+from holdfast.rpc.runtime.leader_jobs import Job
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.consume.receive import ReceiveService
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.settings import Settings

@@ -1,1 +1,1 @@
-"""Provides what all services share: the engine, the topology, the caller and errors on the wire."""
+"""Shows the event loop this node's engine, its cluster and its callers."""

@@ -34,7 +34,6 @@ from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
-from holdfast.rpc.jobs.scrubbing import Scrubbing
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Port, at_port
 from holdfast.rpc.node.certificates import Certificates, broker_name
@@ -47,9 +46,10 @@ from holdfast.rpc.process.engine_thread import EngineLike, EngineThread
 from holdfast.rpc.process.founding import check_start, must_wait
 from holdfast.rpc.process.health import HealthReporter
 from holdfast.rpc.process.node_services import RULES, NodeServices
+from holdfast.rpc.process.scrubbing import Scrubbing
 from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread
 from holdfast.rpc.process.wiring import engine_settings
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.services.monitoring.activity import ActivityService
 from holdfast.rpc.settings import MIB, Settings

@@ -16,7 +16,7 @@ from typing import Protocol
 from holdfast.cluster.configuration import Configuration
 from holdfast.errors import RemovedError
 from holdfast.rpc.node.bridge import EnginePort
-from holdfast.rpc.services.common.node import Engine
+from holdfast.rpc.runtime.node import Engine
 from holdfast.storage.port import Store
 
 logger = logging.getLogger("holdfast.rpc.engine_thread")

@@ -10,35 +10,35 @@ from typing import TypeVar, cast
 import grpc
 
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
-from holdfast.rpc.archive.jobs import (
+from holdfast.rpc.features.archive.jobs import (
     ArchiveChecking,
     ArchiveCleaning,
     ArchiveTracing,
     Archiving,
     DamageReporting,
 )
-from holdfast.rpc.archive.repair import ArchiveRepairService
-from holdfast.rpc.archive.service import ArchiveService
-from holdfast.rpc.jobs.compaction import Compaction
-from holdfast.rpc.jobs.erasing import Erasing
-from holdfast.rpc.jobs.leader_jobs import Job, LeaderJobs
-from holdfast.rpc.jobs.retention import Retention
-from holdfast.rpc.jobs.routing import Routing
-from holdfast.rpc.jobs.timers import Timers
+from holdfast.rpc.features.archive.repair import ArchiveRepairService
+from holdfast.rpc.features.archive.service import ArchiveService
+from holdfast.rpc.features.backup.service import BackupService
+from holdfast.rpc.features.compaction.job import Compaction
+from holdfast.rpc.features.compaction.service import CompactionService
+from holdfast.rpc.features.erasure.job import Erasing
+from holdfast.rpc.features.erasure.service import ErasureService
+from holdfast.rpc.features.retention.job import Retention
+from holdfast.rpc.features.routes.job import Routing
+from holdfast.rpc.features.routes.service import RouteService
+from holdfast.rpc.features.timers.job import Timers
+from holdfast.rpc.features.timers.service import TimerService
 from holdfast.rpc.node.history_check import HistoryCheck
+from holdfast.rpc.runtime.leader_jobs import Job, LeaderJobs
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service
 from holdfast.rpc.services.admin.access import AccessService
-from holdfast.rpc.services.admin.backup import BackupService
 from holdfast.rpc.services.admin.cluster import ClusterService
 from holdfast.rpc.services.admin.cluster_changes import MembershipService
-from holdfast.rpc.services.admin.compaction import CompactionService
-from holdfast.rpc.services.admin.erasures import ErasureService
 from holdfast.rpc.services.admin.quotas import QuotaService
-from holdfast.rpc.services.admin.routes import RouteService
 from holdfast.rpc.services.admin.schemas import SchemaService
-from holdfast.rpc.services.admin.timers import TimerService
 from holdfast.rpc.services.admin.topics import TopicsService
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service
 from holdfast.rpc.services.consume.cuts import CutService
 from holdfast.rpc.services.consume.receive import ReceiveService
 from holdfast.rpc.services.consume.replay import ReplayService

@@ -7,7 +7,7 @@ import obstore
 import pytest
 
 from holdfast.errors import UnavailableError
-from holdfast.rpc.archive.bucket import MemoryBucket, MissingObjectError, open_bucket
+from holdfast.rpc.features.archive.bucket import MemoryBucket, MissingObjectError, open_bucket
 
 
 @pytest.mark.parametrize("kind", ["directory", "obstore", "memory"])

@@ -15,9 +15,9 @@ from holdfast.cluster.delivery.log import cuts
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.records import partition_for
-from holdfast.rpc.archive.cache import MIN_CHUNKS, SWEEP_S, ChunkCache
-from holdfast.rpc.jobs.erasing import Erasing
-from holdfast.rpc.jobs.routing import Routing
+from holdfast.rpc.features.erasure.job import Erasing
+from holdfast.rpc.features.routes.job import Routing
+from holdfast.rpc.runtime.chunk_cache import MIN_CHUNKS, SWEEP_S, ChunkCache
 from holdfast.storage import archive, partitions
 from tests.model.readers import event_time
 from tests.model.system import System, logged
@@ -240,7 +240,7 @@ async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763
     await define(system, start=start, **kind)
     await bus.create_topic("copy", partitions=1)
     await bus.set_route("r", "cold", to="copy", start=start)
-    with logged(name="holdfast.rpc.archive") as warnings:
+    with logged(name="holdfast.rpc.features.archive") as warnings:
         async with bus.join("g") as member:
             group, plain, merged, _ = await asyncio.gather(
                 take(member, 5),

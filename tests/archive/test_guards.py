@@ -79,7 +79,7 @@ def test_a_parent_passes_on_its_objects_and_its_take_over_only_once_it_is_fenced
 def test_a_recovered_copy_changes_no_object_and_no_trace(real, monkeypatch):
     pretend(real, history=b"new")
     recovered, before = real.leader.archive.standing()[0], dict(real.bucket.objects)
-    monkeypatch.setattr("holdfast.rpc.archive.cleaning.applied_configuration", lambda _: recovered)
+    monkeypatch.setattr("holdfast.rpc.features.archive.cleaning.applied_configuration", lambda _: recovered)
     real.at_leader(real.leader.archive.twins.leave_trace("copy"))
     real.publish([b"copy"])
     real.sim.run_for(3)

@@ -11,7 +11,7 @@ from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError
 from holdfast.records import decode_batch
-from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.process.malloc import MMAP_BYTES
 from holdfast.storage import archive, journal, partitions
 from holdfast.storage.port import Table
@@ -241,7 +241,7 @@ def test_the_cleaning_rests_while_many_dead_objects_wait(cluster, monkeypatch):
     rows = [archive.ObjectRow(n, 1, b"", cluster.leader.bridge.stamp_us(), False, 1) for n in range(10_000)]
     scan = Mock(return_value=(0, rows))
     cluster.leader.archive.cleaner._delete_after_us = 60_000_000
-    monkeypatch.setattr("holdfast.rpc.archive.cleaning._dead_objects", scan)
+    monkeypatch.setattr("holdfast.rpc.features.archive.cleaning._dead_objects", scan)
     cluster.sim.run_for(15)
     assert scan.call_count == 2
 

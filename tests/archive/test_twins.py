@@ -12,7 +12,7 @@ from holdfast.cluster.configuration import Parent
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
 from holdfast.operations.archive import of_archive
-from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.storage import archive
 
 from .test_jobs import VALUES, Cluster
@@ -209,7 +209,7 @@ def test_neither_a_long_fault_nor_a_slow_move_looks_like_a_twin(keep, monkeypatc
 
 
 def test_only_unknown_objects_can_be_deleted(keep, monkeypatch):
-    monkeypatch.setattr("holdfast.rpc.archive.service._MAX_LISTED", 100)
+    monkeypatch.setattr("holdfast.rpc.features.archive.service._MAX_LISTED", 100)
     real = keep(archiving())
     own, strays = real.objects(), [f"ab/1/{number:012}.chunks" for number in range(250)]
     real.bucket.objects |= dict.fromkeys(strays, b"")

@@ -7,8 +7,8 @@ import asyncio
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import StorageError
 from holdfast.records import encode_batch
-from holdfast.rpc.jobs.leader_jobs import Job
-from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.features.retention.job import Retention
+from holdfast.rpc.runtime.leader_jobs import Job
 from holdfast.rpc.settings import Maintenance
 from holdfast.storage import marks, producers
 from holdfast.storage.port import Table

@@ -11,8 +11,8 @@ import holdfast
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure.search import Search
 from holdfast.errors import FencedError, StaleGroupError
-from holdfast.rpc.jobs.erasing import Erasing
-from holdfast.rpc.services.common.steps import MAX_REFUSALS, Pace, StepDriver
+from holdfast.rpc.features.erasure.job import Erasing
+from holdfast.rpc.runtime.steps import MAX_REFUSALS, Pace, StepDriver
 from holdfast.storage import erasures
 from holdfast.testing import TestBus
 from holdfast.v1 import log_pb2

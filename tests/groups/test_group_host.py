@@ -12,7 +12,7 @@ import uvloop
 
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.rpc.services.common.group_host import GroupHost
+from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.storage.memory_store import MemoryStore
 
 

@@ -16,10 +16,10 @@ from holdfast.errors import (
     SchemaError,
     StorageError,
 )
-from holdfast.rpc.jobs.compaction import Compaction
-from holdfast.rpc.jobs.erasing import Erasing
-from holdfast.rpc.jobs.retention import Retention
-from holdfast.rpc.jobs.routing import Routing
+from holdfast.rpc.features.compaction.job import Compaction
+from holdfast.rpc.features.erasure.job import Erasing
+from holdfast.rpc.features.retention.job import Retention
+from holdfast.rpc.features.routes.job import Routing
 
 from . import readers, status
 from .readers import Member, event_time, from_model

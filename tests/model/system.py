@@ -18,11 +18,11 @@ from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.effects import Effects
-from holdfast.rpc.archive.bucket import MemoryBucket
-from holdfast.rpc.archive.jobs import ArchiveChecking, Archiving
+from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.jobs import ArchiveChecking, Archiving
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.settings import Settings
 from holdfast.storage import archive, topics
 from holdfast.testing.broker import NODE_ID, LocalBroker

@@ -11,7 +11,7 @@ from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import OverloadedError
 from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.overload.load_shedding import LoadShedder
-from holdfast.rpc.services.common.intake import Intake, Ticket
+from holdfast.rpc.runtime.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2

@@ -7,7 +7,7 @@ import pytest
 from holdfast import GroupDefinition
 from holdfast.cli.output import groups as group_output
 from holdfast.cluster.commands import encode_op
-from holdfast.rpc.services.common.steps import StepDriver
+from holdfast.rpc.runtime.steps import StepDriver
 from holdfast.v1 import bus_pb2, log_pb2
 
 BILLING = GroupDefinition(topics="orders", ordering="none")

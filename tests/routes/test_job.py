@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
 from holdfast.conditions.pacer import Pacer
 from holdfast.records import DEFAULT_LIMITS
-from holdfast.rpc.jobs.routing import Routing
+from holdfast.rpc.features.routes.job import Routing
 from holdfast.rpc.node.watches import Watches
 from tests.support.routing_kit import Routed, record, set_route
 

@@ -16,7 +16,7 @@ from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.checkup import check_up
 from holdfast.operations.sites import of_sites, site_lines
-from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.bucket import MemoryBucket
 from tests.support.sim_stage import OPTIONS
 
 

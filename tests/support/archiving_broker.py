@@ -7,7 +7,7 @@ import zstandard
 
 import holdfast
 from holdfast.cluster.archive.planning import Sizes
-from holdfast.rpc.archive.jobs import ArchiveChecking, Archiving
+from holdfast.rpc.features.archive.jobs import ArchiveChecking, Archiving
 from holdfast.rpc.process import node_services
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make

@@ -23,7 +23,7 @@ from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process import server
 from holdfast.rpc.process.node_services import NodeServices
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.settings import Limits, Settings
 from holdfast.storage import journal
 from holdfast.storage.configuration import StoredConfiguration, write_applied

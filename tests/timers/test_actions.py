@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from holdfast.errors import FailedPreconditionError
-from holdfast.rpc.services.admin import timers
+from holdfast.rpc.features.timers import service as timers
 
 
 async def test_a_pause_outlasts_a_new_definition_and_its_ticks_never_fire(test, client):

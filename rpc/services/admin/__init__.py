@@ -1,1 +1,1 @@
-"""Serves topics, cluster status and changes, access, quotas and backups."""
+"""Serves topics, schemas, cluster status and changes, access and quotas."""

@@ -13,7 +13,7 @@ from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action,
 from holdfast.rpc.access.rules import Free, administer
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import journal, topics
 from holdfast.v1 import access_pb2, log_pb2
 

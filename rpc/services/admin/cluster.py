@@ -9,8 +9,8 @@ from holdfast.cluster.state.digest import read_digests
 from holdfast.rpc.access.policy import ADMINISTER, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.caller import as_told
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import erasures, journal
 from holdfast.v1 import cluster_pb2
 

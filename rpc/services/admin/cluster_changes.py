@@ -33,9 +33,9 @@ from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import administer
 from holdfast.rpc.forwarding.broker_channels import open_channel
 from holdfast.rpc.node.status import invalid
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.admin.cluster import status_of
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import archive
 from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.v1 import cluster_pb2, log_pb2

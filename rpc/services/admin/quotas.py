@@ -5,7 +5,7 @@ from __future__ import annotations
 from holdfast.cluster.state.quotas import read_quotas
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import administer
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.v1 import log_pb2, quotas_pb2
 
 

@@ -14,7 +14,7 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.schemas.documents import parse, to_text
 from holdfast.storage import delayed, ticks
 from holdfast.storage.topics import TopicRow

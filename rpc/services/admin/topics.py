@@ -19,8 +19,8 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.backlog_view import describe_backlogs
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

@@ -8,7 +8,7 @@ from holdfast.cluster.delivery.log.cuts import applied_history
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
 from holdfast.cluster.group_definition import Definition, starting_at
 from holdfast.rpc.access.rules import Free
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2
 

@@ -18,7 +18,7 @@ from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.handlers import parse
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.egress import EgressStream
-from holdfast.rpc.services.common.group_host import GroupHost
+from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.services.consume.delivery_wire import (
     NO_CREDITS,
     fetched_response,

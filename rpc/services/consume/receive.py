@@ -15,9 +15,9 @@ from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.status import invalid, to_wire
-from holdfast.rpc.services.common.group_host import GroupHost
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.group_host import GroupHost
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.consume.cuts import check_member_start
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.rpc.services.consume.receiver import Item

@@ -17,7 +17,7 @@ from holdfast.conditions.pacer import Pacer
 from holdfast.errors import HoldfastError, UnavailableError, from_reason
 from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.caller import CALLER
-from holdfast.rpc.services.common.group_host import GroupHost
+from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.storage import archive, partitions
 from holdfast.storage.damage import DamagedRowError

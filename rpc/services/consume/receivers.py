@@ -30,7 +30,7 @@ from holdfast.errors import (
 )
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.node.bridge import Repaired
-from holdfast.rpc.services.common.group_host import GroupHost
+from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.services.consume.delivery_wire import add_plain
 from holdfast.rpc.services.consume.receive_tokens import HISTORY_BYTES, Token
 from holdfast.rpc.services.consume.receiver import Item, Receiver

@@ -36,8 +36,8 @@ from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.egress import EgressStream
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.consume.after_restore import beyond_restored_end, is_first_term
 from holdfast.rpc.services.consume.decoding import add_records
 from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, replay_response

@@ -31,8 +31,8 @@ from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, invalid
 from holdfast.rpc.overload.egress import EgressStream
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.consume.after_restore import ReturningMembers
 from holdfast.rpc.services.consume.cuts import check_member_start
 from holdfast.rpc.services.consume.member_session import MemberSession, check_size

@@ -23,8 +23,8 @@ from holdfast.rpc.node.events import DeadLettersTaken, TracedLetter
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.waiting import Rate
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.dead_letter_steps import CALL_SECONDS, Scan, Steps, Time, cut
 from holdfast.rpc.services.groups.redrive_steps import RedriveSteps
 from holdfast.storage.topics import TopicRow

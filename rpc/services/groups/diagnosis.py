@@ -6,7 +6,7 @@ from holdfast.cluster.delivery.group.diagnosis import diagnose
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.v1 import groups_pb2
 
 

@@ -23,8 +23,8 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.record_trail import RecordTrail, fill_place
 from holdfast.rpc.services.groups.retries import fill_retry
 from holdfast.rpc.services.groups.service import check_number

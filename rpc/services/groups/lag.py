@@ -7,7 +7,7 @@ from holdfast.cluster.names import MAX_NAME, check_name, is_hidden
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
 from holdfast.storage import groups, journal
 from holdfast.v1 import groups_pb2

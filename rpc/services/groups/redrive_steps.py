@@ -13,7 +13,7 @@ from holdfast.conditions.budget import Evaluator
 from holdfast.errors import HoldfastError, OverloadedError
 from holdfast.rpc.access.dead_letters import LetterAccess
 from holdfast.rpc.node.status import to_wire
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 

@@ -21,7 +21,7 @@ from holdfast.rpc.access.policy import Action, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2

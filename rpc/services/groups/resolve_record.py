@@ -29,7 +29,7 @@ from holdfast.errors import (
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.find_record import holding_member
 from holdfast.rpc.services.groups.retries import find_place, stored_group
 from holdfast.storage import flow_keys, flows, groups, partitions, retries, topics

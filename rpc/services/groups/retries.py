@@ -16,7 +16,7 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import MAX_PAGE, check_number, page_limit
 from holdfast.storage import groups, partitions, retries, topics
 from holdfast.storage.port import Reader

@@ -25,7 +25,7 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

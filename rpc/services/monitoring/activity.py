@@ -15,8 +15,8 @@ from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports

@@ -14,7 +14,7 @@ from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.route_view import progress_of, scan_routes
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.monitoring.near_pause import near_pause
 from holdfast.storage import groups, members, partitions, topics
 from holdfast.storage.port import Reader, Store

@@ -10,7 +10,7 @@ from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.retries import fill_retry, hide_errors
 from holdfast.storage import archive, topics
 from holdfast.storage.archive import NotLoadedError

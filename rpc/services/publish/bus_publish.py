@@ -27,9 +27,9 @@ from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.events import PublishHandled, TracedPublish
 from holdfast.rpc.node.status import abort, invalid, let_go, to_wire
-from holdfast.rpc.services.common.intake import Ticket
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.intake import Ticket
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish
 from holdfast.rpc.services.publish.publish_request import (
     Parsed,

@@ -16,7 +16,7 @@ from typing import Literal
 from holdfast.cluster.ports import EventSink
 from holdfast.common.reservations import LARGE_BYTES
 from holdfast.rpc.node.events import ReservationEnded
-from holdfast.rpc.services.common.intake import Ticket
+from holdfast.rpc.runtime.intake import Ticket
 from holdfast.v1 import bus_pb2
 
 #: How long capacity stays reserved, in seconds. A client that has stopped must not keep others out for long.

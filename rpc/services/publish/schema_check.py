@@ -12,7 +12,7 @@ from holdfast.conditions.budget import TURN_WORK
 from holdfast.errors import HoldfastError, RecordTooLargeError, SchemaError
 from holdfast.records import decode_batch
 from holdfast.rpc.node.status import to_wire
-from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish, digest_of
 from holdfast.rpc.services.publish.publish_request import Parsed
 from holdfast.storage import marks, producers

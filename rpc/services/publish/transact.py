@@ -34,10 +34,10 @@ from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.events import TransactHandled
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, for_caller, invalid, to_status
-from holdfast.rpc.services.common.group_host import SessionClaim
-from holdfast.rpc.services.common.intake import Ticket
-from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.runtime.group_host import SessionClaim
+from holdfast.rpc.runtime.intake import Ticket
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.publish.delay_request import name_outcomes
 from holdfast.rpc.services.publish.publish_request import Parsed, PublishEncoder
 from holdfast.rpc.services.publish.publish_traces import traced_by_headers

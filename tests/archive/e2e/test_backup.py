@@ -19,9 +19,9 @@ from holdfast.errors import (
     StorageError,
     UnavailableError,
 )
-from holdfast.rpc.archive.jobs import ArchiveChecking
-from holdfast.rpc.jobs.retention import Retention
-from holdfast.rpc.services.admin import backup_objects
+from holdfast.rpc.features.archive.jobs import ArchiveChecking
+from holdfast.rpc.features.backup import objects as backup_objects
+from holdfast.rpc.features.retention.job import Retention
 from holdfast.v1 import cluster_pb2
 from tests.support.archiving_broker import KEY, archiving, files, holds_key, running
 from tests.support.brokers import Client

@@ -15,7 +15,7 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.commands.archive import set_archive, unknown
 from holdfast.errors import FailedPreconditionError
 from holdfast.operations.checkup import check_up
-from holdfast.rpc.archive.bucket import open_bucket
+from holdfast.rpc.features.archive.bucket import open_bucket
 from holdfast.testing import embedded_broker
 from tests.support.archiving_broker import archiving
 from tests.support.brokers import three

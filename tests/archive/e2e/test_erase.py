@@ -22,8 +22,8 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.file_stores.targets import Directory
-from holdfast.rpc.archive.object_search import ObjectSearch
-from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.features.archive.object_search import ObjectSearch
+from holdfast.rpc.features.retention.job import Retention
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make

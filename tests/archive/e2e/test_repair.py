@@ -15,7 +15,7 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.archive import ownership
 from holdfast.errors import FailedPreconditionError, StorageError
 from holdfast.file_stores.targets import Directory
-from holdfast.rpc.archive.repair import ArchiveRepairService
+from holdfast.rpc.features.archive.repair import ArchiveRepairService
 from holdfast.v1.archive_pb2 import RepairObjectRequest
 from tests.support.archiving_broker import KEY, archiving, files, holds_key, running
 from tests.support.brokers import three

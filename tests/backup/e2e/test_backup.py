@@ -250,8 +250,8 @@ async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path:
 @pytest.mark.slow
 async def test_backups_taken_under_load_are_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Retention and deletions take entries away while they are copied, and others come in."""
-    monkeypatch.setattr("holdfast.rpc.services.admin.backup._LOG_BYTES", 20_000)
-    monkeypatch.setattr("holdfast.rpc.services.admin.backup._TABLE_BYTES", 1_000)
+    monkeypatch.setattr("holdfast.rpc.features.backup.service._LOG_BYTES", 20_000)
+    monkeypatch.setattr("holdfast.rpc.features.backup.service._TABLE_BYTES", 1_000)
     settings = {"quota_bytes": 64 * MIB, "maintenance": {"interval_ms": 20}}
     async with running(tmp_path / "live", **settings) as (broker, bus):
         await bus.create_topic("t", partitions=2, retention_bytes=100_000)

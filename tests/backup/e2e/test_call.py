@@ -9,8 +9,8 @@ import grpc
 import pytest
 
 from holdfast.errors import UnavailableError
+from holdfast.rpc.features.backup import service as backup
 from holdfast.rpc.node.clock import SystemClock
-from holdfast.rpc.services.admin import backup
 from holdfast.v1 import cluster_pb2
 from tests.support.brokers import error_of, single
 from tests.support.waiting import eventually

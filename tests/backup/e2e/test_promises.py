@@ -25,7 +25,7 @@ from holdfast.errors import (
 )
 from holdfast.file_stores.layout import MARKER
 from holdfast.file_stores.targets import Directory
-from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.features.retention.job import Retention
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process import node_services
 from holdfast.rpc.process.wiring import engine_settings

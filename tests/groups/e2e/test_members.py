@@ -396,7 +396,7 @@ async def test_what_became_durable_comes_with_a_delivery(
 ) -> None:
     """While records are out it waits for one to carry it; when none can come, it is told by itself."""
     patient = partial(DeliverySettings, news_delay=PATIENCE)
-    monkeypatch.setattr("holdfast.rpc.services.common.node.DeliverySettings", patient)
+    monkeypatch.setattr("holdfast.rpc.runtime.node.DeliverySettings", patient)
     async with single(tmp_path) as node, client(node) as bus:
         await fill(bus, 3, keys=3, partitions=1)
         definition = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY)

@@ -28,7 +28,7 @@ def bounds(monkeypatch: pytest.MonkeyPatch) -> Any:
         def changed(**given: Any) -> DeliverySettings:
             return DeliverySettings(**{**given, **values})
 
-        monkeypatch.setattr("holdfast.rpc.services.common.node.DeliverySettings", changed)
+        monkeypatch.setattr("holdfast.rpc.runtime.node.DeliverySettings", changed)
 
     return use
 

@@ -12,7 +12,7 @@ from holdfast.client.transport import shared_requests
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.errors import DeadlineExceededError, OutcomeUnknownError, SchemaError, UnknownTopicError
-from holdfast.rpc.services.common.intake import Intake
+from holdfast.rpc.runtime.intake import Intake
 from holdfast.rpc.services.publish.transact import MAX_SHARED
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2

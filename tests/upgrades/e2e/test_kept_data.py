@@ -20,7 +20,7 @@ ORDERS = [(b"k%d" % (n % 7), b'{"key": "k%d", "value": "order %d"}' % (n % 7, n)
 def kept_bucket(tmp_path, monkeypatch):
     """Serve the bucket that the data names from the objects that were packed with it."""
     monkeypatch.setattr(
-        "holdfast.rpc.archive.bucket.open_target", lambda url: Directory(tmp_path / "archive")
+        "holdfast.rpc.features.archive.bucket.open_target", lambda url: Directory(tmp_path / "archive")
     )
 
 

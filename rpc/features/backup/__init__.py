@@ -1,0 +1,1 @@
+"""Streams a broker's state and the archive's objects to a backup."""

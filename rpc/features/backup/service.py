@@ -1,0 +1,357 @@
+"""Backup: this replica's state at one log index as a stream, made while the broker serves.
+
+Log entries never change and are most of it, so they go first, each piece from a short read. Only then is the
+state read, from one transaction that stays open until its tables are sent: these refer to entries that were
+there before, or that are sent from the same transaction. Retention may drop entries meanwhile; what the state
+still wants at the end cannot be among them. The archive's objects follow when that transaction has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, aclosing, contextmanager
+from typing import TypeVar
+
+from holdfast.cluster import commands
+from holdfast.cluster.configuration import Configuration
+from holdfast.cluster.ports import Clock
+from holdfast.cluster.state.digest import live_states, read_digests
+from holdfast.errors import FailedPreconditionError, OverloadedError, StorageError, UnavailableError
+from holdfast.rpc.access.rules import administer
+from holdfast.rpc.features.backup.objects import list_objects, object_parts
+from holdfast.rpc.node.events import BackupSent
+from holdfast.rpc.node.handlers import Context
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
+from holdfast.storage import configuration, erasures, journal, snapshot
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader, Store, Table
+from holdfast.v1 import cluster_pb2
+
+_T = TypeVar("_T")
+
+#: Payload of one message of log entries, about; a larger entry makes a larger message.
+_LOG_BYTES = 512 << 10
+#: The same for tables: thousands of small rows are costly to go through.
+_TABLE_BYTES = 128 << 10
+#: A backup rests after each step for as long as the step took; so many times longer when the broker has used
+#: more than this share of a processor for others meanwhile, and still longer where processes wait for one.
+_GENTLENESS = 6
+_BUSY = 0.05
+_LONGEST_REST_S = 1.0
+#: Backups at once on one node.
+_MAX_CALLS = 2
+#: A reader that takes nothing for so long loses its read transaction, which keeps freed pages from use.
+_STALLED_S = 30.0
+_WAIT_S = 10.0
+_REPAIR_S = 5.0
+_MAX_REPAIRS = 1000
+
+
+class BackupService(Service):
+    """Serves ``Cluster.Backup``. Worker threads read the store, because old entries may not be cached."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._topology, self._version = node.topology, node.version
+        self._egress, self._emit = node.egress, node.events
+        self._calls = 0
+
+    @call("Cluster/Backup", administer)
+    async def backup(
+        self, request: cluster_pb2.BackupRequest, context: Context
+    ) -> AsyncIterator[cluster_pb2.BackupPart]:
+        """The parts in their order; everything acknowledged before the call is among them.
+
+        Raises:
+            FailedPreconditionError: what was copied before is not of this log.
+            OverloadedError: too many backups on this node.
+            NoLeaderError: it cannot be known what has been acknowledged.
+            StorageError: damaged rows that no other replica could replace.
+        """
+        stream = self._egress.stream(context.peer())
+        started, sent = self._clock.monotonic(), 0
+        with self._call():
+            target = await self._bridge.barrier(_WAIT_S)
+            if request.after_index > target:
+                raise _foreign(f"it reaches log index {request.after_index}, and this log ends at {target}")
+            await self._bridge.wait_applied(target, _WAIT_S)
+            begin = await self._read(lambda r: self._begin(r, request.copied, target))
+            yield cluster_pb2.BackupPart(begin=begin)
+            after = request.after_index
+            follows = True
+            rests = _Rests(self._clock)
+            goal, round_entries = target, target - after
+            while True:
+                await stream.turn()
+                began = self._clock.monotonic()
+                piece = await self._read(lambda r, after=after: _Piece(r, after))  # type: ignore[misc]
+                follows = follows and piece.follows
+                if piece.last:
+                    break
+                rows = piece.message()
+                after = piece.index
+                spent = self._clock.monotonic() - began
+                with stream.sending(piece.size):
+                    yield cluster_pb2.BackupPart(log=rows)
+                sent += piece.size
+                await rests.rest(spent)
+                if after >= goal:
+                    # What has come in meanwhile is copied likewise, as long as that leaves less each time.
+                    if piece.applied - goal > round_entries // 2:
+                        break
+                    goal, round_entries = piece.applied, piece.applied - goal
+            tables = request.tables or not request.after_index
+            erasures_after = request.erasures_after if request.HasField("erasures_after") else None
+            state = _State(self._store, self._clock, after, follows, tables, erasures_after)
+            try:
+                while (part := await self._next(state)) is not None:
+                    await stream.turn()
+                    size = part.ByteSize()
+                    with stream.sending(size), state.watched():
+                        yield part
+                    sent += size
+            finally:
+                state.close()
+            async with aclosing(object_parts(self._node, request, state.objects)) as parts:
+                async for part in parts:
+                    await stream.turn()
+                    size = part.ByteSize()
+                    with stream.sending(size):
+                        yield part
+                    sent += size
+            yield cluster_pb2.BackupPart(end=state.end)
+            if self._emit is not None:
+                self._emit(BackupSent(sent, self._clock.monotonic() - started))
+
+    def _begin(
+        self, r: Reader, copied: Sequence[cluster_pb2.LogMark], target: int
+    ) -> cluster_pb2.BackupBegin:
+        for mark in copied:
+            found = r.get_slice(Table.JOURNAL, journal.row_key(mark.index), 0, journal.ROW_HEADER)
+            # A vacuum changes the checksum of an entry that it strips.
+            if (
+                found
+                and found[-1] != journal.EntryKind.STRIPPED
+                and found[:4] != mark.crc32c.to_bytes(4, "big")
+            ):
+                raise _foreign(f"log entry {mark.index} differs on this broker")
+        applied = configuration.read_applied(r)
+        return cluster_pb2.BackupBegin(
+            cluster_id=self._topology.cluster_id,
+            node_id=self._topology.node_id,
+            version=self._version,
+            history=b"" if applied is None else Configuration.decode(applied.content).history,
+            index=target,
+        )
+
+    async def _next(self, state: _State) -> cluster_pb2.BackupPart | None:
+        """The next part of the state, at the pace of a backup.
+
+        Raises:
+            UnavailableError: it met damage, which has been repaired since.
+            StorageError: damage that no other replica could repair.
+        """
+        began = self._clock.monotonic()
+        try:
+            part = await asyncio.to_thread(state.next)
+        except DamagedRowError as damage:
+            if not await self._bridge.repair(damage, _REPAIR_S):
+                raise
+            raise UnavailableError(f"{damage.message}; it was repaired, so retry the backup") from None
+        # Not as gently as before: the transaction keeps freed pages from use.
+        await asyncio.sleep(self._clock.monotonic() - began)
+        return part
+
+    async def _read(self, read: Callable[[Reader], _T]) -> _T:
+        """``read`` in a worker thread; damaged rows it meets are fetched from another node."""
+
+        def run() -> _T:
+            with self._store.read() as reader:
+                return read(reader)
+
+        for _ in range(_MAX_REPAIRS):
+            try:
+                return await asyncio.to_thread(run)
+            except DamagedRowError as damage:
+                if not await self._bridge.repair(damage, _REPAIR_S):
+                    raise
+        return await asyncio.to_thread(run)
+
+    @contextmanager
+    def _call(self) -> Iterator[None]:
+        if self._calls >= _MAX_CALLS:
+            raise OverloadedError(
+                f"this broker is already sending {_MAX_CALLS} backups; use another broker, or wait for them"
+            )
+        self._calls += 1
+        try:
+            yield
+        finally:
+            self._calls -= 1
+
+
+class _Rests:
+    """Pauses that leave the processors to those who publish."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._at = clock.monotonic()
+        self._used = time.process_time()
+
+    async def rest(self, spent: float) -> None:
+        """Pause after a step that took ``spent`` seconds."""
+        at, used = self._clock.monotonic(), time.process_time()
+        if used - self._used - spent > _BUSY * (at - self._at):
+            waiting = os.getloadavg()[0] / (os.cpu_count() or 1)
+            spent *= _GENTLENESS * max(1.0, waiting)
+        await asyncio.sleep(min(spent, _LONGEST_REST_S))
+        self._at, self._used = at, used
+
+
+class _Piece:
+    """The next entries of the log behind ``after``, as one short read sees them."""
+
+    def __init__(self, r: Reader, after: int) -> None:
+        meta = journal.read_meta(r)
+        self.applied = meta.applied_index
+        #: No entry behind ``after`` may have been let go of.
+        self.follows = meta.base_index <= max(after, journal.FIRST_BASE_INDEX)
+        self._rows = journal.read_values(r, after + 1, meta.applied_index, _LOG_BYTES)
+        self.size = sum(len(value) for _, value in self._rows)
+        self.index = self._rows[-1][0] if self._rows else after
+        #: What is left goes with the state.
+        self.last = self.size < _LOG_BYTES and (not self._rows or self.index == meta.applied_index)
+
+    def message(self) -> cluster_pb2.LogRows:
+        return cluster_pb2.LogRows(
+            rows=[
+                cluster_pb2.LogRow(index=index, row=value, time_us=_time_us(value))
+                for index, value in self._rows
+            ]
+        )
+
+
+class _State:
+    """All that one read transaction sees: the end of the log, digests, and tables if they are wanted.
+
+    Worker threads read from it, and the event loop may end it at any moment.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        after: int,
+        follows: bool,
+        tables: bool,
+        erasures_after: int | None = None,
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._after = after
+        self._follows = follows
+        self._tables = tables
+        self._erasures_after = erasures_after
+        self._loop = asyncio.get_running_loop()
+        self._reading = threading.Lock()
+        self._over = False
+        self._context: AbstractContextManager[Reader] | None = None
+        self._parts: Iterator[cluster_pb2.BackupPart] | None = None
+        self.end = cluster_pb2.BackupEnd()
+        self.objects: list[ObjectRow] = []
+
+    def next(self) -> cluster_pb2.BackupPart | None:
+        """The next part; None after the last one.
+
+        Raises:
+            UnavailableError: it has been closed, because nobody read what was sent.
+        """
+        with self._reading:
+            if self._over:
+                raise UnavailableError(
+                    f"nobody has read from the backup for {_STALLED_S:.0f} s; retry the backup"
+                )
+            if self._parts is None:
+                # What is stamped until now and committed is seen; what comes later is not.
+                time_us = self._clock.wall_us()
+                self._context = self._store.read()
+                self._parts = self._read(self._context.__enter__(), time_us)
+            part = next(self._parts, None)
+        if part is None or self._over:
+            self.close()
+        return part
+
+    def close(self) -> None:
+        """End the transaction; a thread that is reading does it afterwards."""
+        self._over = True
+        if self._reading.acquire(blocking=False):
+            try:
+                context, self._context = self._context, None
+                if context is not None:
+                    context.__exit__(None, None, None)
+            finally:
+                self._reading.release()
+
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        """Around the ``yield`` that sends a part: nobody who does not read keeps the transaction open."""
+        timer = self._loop.call_later(_STALLED_S, self.close)
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+    def _read(self, r: Reader, time_us: int) -> Iterator[cluster_pb2.BackupPart]:
+        covers = snapshot.point(r)
+        after = self._after
+        follows = self._follows
+        while after < covers.last_index:
+            piece = _Piece(r, after)
+            follows = follows and piece.follows
+            if piece.index == after:
+                break
+            after = piece.index
+            yield cluster_pb2.BackupPart(log=piece.message())
+        if self._erasures_after is not None:
+            for number, definition in erasures.scan_definitions(r, self._erasures_after):
+                yield cluster_pb2.BackupPart(
+                    erasure=cluster_pb2.BackupErasure(number=number, definition=definition)
+                )
+        tables = self._tables or not follows
+        if tables:
+            for data in snapshot.export(r, chunk_bytes=_TABLE_BYTES, payload=False):
+                yield cluster_pb2.BackupPart(tables=data)
+        self.end = cluster_pb2.BackupEnd(
+            index=covers.last_index,
+            term=covers.last_term,
+            time_us=time_us,
+            tables=tables,
+            follows=follows,
+            partitions=read_digests(r),
+            removed_records=sum(state.rewrites.removed for state in live_states(r)),
+            first_erasure=next(erasures.scan_definitions(r), (0, b""))[0],
+            last_erasure=erasures.summary(r).last_number,
+        )
+        self.objects = list_objects(r, self.end)
+
+
+def _time_us(value: bytes) -> int:
+    """The stamp of a stored entry; 0 for one without operations."""
+    if value[journal.ROW_HEADER - 1] != journal.EntryKind.COMMAND:
+        return 0
+    try:
+        return max(0, commands.entry_time_us(value[journal.ROW_HEADER : journal.ROW_HEADER + 64]))
+    except StorageError:
+        return 0
+
+
+def _foreign(why: str) -> FailedPreconditionError:
+    return FailedPreconditionError(
+        f"the existing backup is not of this log: {why}; back this cluster up to a separate location"
+    )

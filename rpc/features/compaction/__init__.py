@@ -1,0 +1,1 @@
+"""Compacts topics, and frees the log entries that are partly unused."""

@@ -1,0 +1,137 @@
+"""Drives the work of ``cluster/compaction`` on the leader, for the job and for calls of CompactTopic."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from holdfast.cluster.compaction.events import RoundEnded
+from holdfast.cluster.compaction.planning import Plan, plan_round
+from holdfast.cluster.compaction.round import Round
+from holdfast.cluster.compaction.work import Work
+from holdfast.cluster.ports import Clock, EventSink
+from holdfast.errors import (
+    StorageFullError,
+)
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.steady_clock import SteadyClock
+from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S, Pace, StepDriver
+from holdfast.rpc.settings import MIB, Maintenance
+from holdfast.storage.port import Store
+
+#: Compaction leaves most of the time to producers and consumers.
+_PACE = Pace(6, maximum_s=0.25)
+
+
+@dataclass(slots=True)
+class Tally:
+    """Counts what the rounds of a pass have done, including the round that is running."""
+
+    running: Round | None = None
+    ended_removed: int = 0
+    ended_offsets: float = 0
+    keyless: int = 0
+
+    @property
+    def removed(self) -> int:
+        """Return the number of removed records."""
+        return self.ended_removed + (0 if self.running is None else self.running.removed)
+
+    @property
+    def offsets_done(self) -> int:
+        """Return the progress, in newly compacted offsets."""
+        return int(self.ended_offsets + (0 if self.running is None else self.running.offsets_done))
+
+
+class Compactor:
+    """Runs one round at a time, so that the memory for keys is needed only once."""
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        steps: StepDriver,
+        clock: Clock,
+        settings: Maintenance,
+        emit: EventSink | None,
+    ) -> None:
+        self._store, self._bridge, self._clock, self._emit = store, bridge, clock, emit
+        self._max_key_bytes = settings.compaction_memory_mib * MIB
+        self._steady = SteadyClock(settings.clock_jump_wait_ms / 1000)
+        self._turn = asyncio.Lock()
+        self._steps = steps
+
+    def follow(self) -> None:
+        """Take the time of the log as the reference, so that a jump of the clock is noticed as a leader."""
+        self._steady.set(self._bridge.last_stamp_us() or self._clock.wall_us(), self._clock.monotonic())
+
+    def now_us(self) -> int:
+        """Return the time by which ages are judged. A large jump ahead counts only once it has lasted."""
+        return self._steady.read(self._clock.wall_us(), self._clock.monotonic())
+
+    async def plan(self, topic_id: int, partition: int, now_us: int) -> Plan | None:
+        """Return the next round of a partition; None if there is nothing to do.
+
+        Raises:
+            StorageError: the index is damaged, and no other broker could repair it.
+        """
+
+        def read() -> Plan | None:
+            with self._store.read() as reader:
+                return plan_round(reader, topic_id, partition, now_us)
+
+        return await self._bridge.read_repaired(read, STEP_TIMEOUT_S)
+
+    async def compact(self, topic_id: int, partition: int, now_us: int, tally: Tally) -> None:
+        """Run rounds until a partition is compacted as far as is allowed at a time.
+
+        Raises:
+            StorageFullError: the disks are full; the partition is only partly compacted.
+            HoldfastError: this node does not lead any more, or an operation failed.
+        """
+        while True:
+            async with self._turn:
+                plan = await self.plan(topic_id, partition, now_us)
+                if plan is None:
+                    return
+                work = Round(plan, self._max_key_bytes)
+                await self._run_round(work, tally)
+            if work.lacked_room:
+                raise StorageFullError(
+                    f"the disks are full, so topic {plan.topic.name!r} is only partly compacted; "
+                    "the leader goes on as space is freed, or at once if you raise quota_bytes",
+                    metadata={"topic": plan.topic.name},
+                )
+            if work.is_complete and work.reached >= plan.old_below:
+                return
+
+    async def run(self, work: Work) -> None:
+        """Do work other than a round, such as freeing log entries, when its turn has come.
+
+        Raises:
+            HoldfastError: this node does not lead any more, or an operation failed.
+        """
+        async with self._turn:
+            await self._steps.drive(work, _PACE, frees_space=True)
+
+    async def _run_round(self, work: Round, tally: Tally) -> None:
+        tally.running = work
+        try:
+            await self._steps.drive(work, _PACE, frees_space=True)
+        finally:
+            tally.running = None
+            tally.ended_removed += work.removed
+            tally.ended_offsets += work.offsets_done
+            tally.keyless += work.keyless
+            self._report(work)
+
+    def _report(self, work: Round) -> None:
+        if self._emit is None:
+            return
+        if not work.is_complete:
+            self._emit(RoundEnded(work.plan.topic.name, "failed", 0))
+        else:
+            limited = work.reached < work.plan.old_below
+            self._emit(
+                RoundEnded(work.plan.topic.name, "memory_limit" if limited else "complete", work.keyless)
+            )

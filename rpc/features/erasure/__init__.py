@@ -1,0 +1,1 @@
+"""Takes requests to erase keys, and carries them out."""

@@ -1,0 +1,168 @@
+"""Serves the Erasures service. The leader answers, because only it knows how far the others have applied."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import secrets
+
+from holdfast.cluster.erasure.copies import other_topics
+from holdfast.cluster.erasure.preview import Preview
+from holdfast.cluster.erasure.search import hash_key
+from holdfast.cluster.state.erase import check_erasure, find_erasure, progress_of_erasure
+from holdfast.errors import DeadlineExceededError, NoLeaderError
+from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.service import Service, call
+from holdfast.storage import topics
+from holdfast.v1 import erasures_pb2 as pb
+from holdfast.v1 import log_pb2
+
+_POLL_S = 0.01
+#: A dry run leaves the event loop to other calls for this long after each slice.
+_SLICE_PAUSE_S = 0.002
+#: How long a finished erasure waits for the other brokers. One that hears no leader for this long has none.
+_CONFIRM_S = 2.0
+#: So many hashes fit into one audit record.
+_HASHES_PER_RECORD = 250
+
+
+def _needs(request: pb.EraseRequest) -> list[Need]:
+    # A grant that fits a pattern as if it were a name fits all names that the pattern fits.
+    return [Need("manage", "topic", name) for name in (*request.topics, *request.patterns)]
+
+
+def _event(request: pb.EraseRequest) -> AuditEvent:
+    first = (*request.topics, *request.patterns, "")[0]
+    facts = {"topics": list(request.topics), "patterns": list(request.patterns)}
+    return AuditEvent("erase", f"topic:{first}", facts)
+
+
+class ErasureService(Service):
+    """Serves erases and their dry runs."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        # An erasure is recorded also where nothing else is, because its owner must be able to prove it.
+        self._auditor = Auditor(node.bridge, Trail(node.store, node.clock, node.settings.node_id, node.level))
+
+    @call("Erasures/Erase", _needs, audit=_event, leader=True)
+    async def erase(self, request: pb.EraseRequest, timeout: float, event: AuditEvent) -> pb.EraseResponse:
+        """Begin an erasure unless its id is known, and wait for its end or for ``wait_ms``.
+
+        Raises:
+            UnknownTopicError: a named topic does not exist, or nothing is covered.
+            FailedPreconditionError: the cluster's feature level is too low.
+            DeadlineExceededError: the erasure has not finished in time; it goes on.
+        """
+        wanted, left = self._check(request), self._node.countdown(timeout)
+        if self._progress(wanted) is None:
+            await self._begin(wanted, event, left())
+        # The event loop's time also passes in a TestBus, whose node has a virtual clock.
+        now = asyncio.get_running_loop().time
+        until = now() + min(request.wait_ms / 1000 or math.inf, left())
+        while (progress := self._progress(wanted)) and not progress.finished_at and now() < until:
+            await asyncio.sleep(min(_POLL_S, until - now()))
+        with self._store.read() as reader:
+            number = find_erasure(reader, wanted) or 0
+        problem = self._node.waiting_erasures.get(number, "")
+        if progress is None or not (progress.finished_at or request.wait_ms):
+            raise DeadlineExceededError(
+                "the erase has not finished yet, and continues; repeat the call with its erase_id"
+                + (f". It waits because {problem}" if problem else ""),
+                metadata={"erase_id": wanted.erase_id.hex()},
+            )
+        answer = self._describe(wanted, progress)
+        if progress.finished_at:
+            answer.unconfirmed_brokers.extend(await self._confirm(progress.finished_at, left() / 2))
+            answer.warnings.extend(text for of, text in self._node.erasure_warnings if of == number)
+        else:
+            answer.problem, answer.purged_objects = problem, self._node.purged_objects
+        return answer
+
+    @call("Erasures/PreviewErase", _needs, leader=True)
+    async def preview(self, request: pb.EraseRequest, timeout: float) -> pb.EraseResponse:
+        """Count what an erasure would remove, for at most ``wait_ms`` and half of the call's time.
+
+        Raises:
+            UnknownTopicError: a named topic does not exist, or nothing is covered.
+        """
+        wanted, now = self._check(request), asyncio.get_running_loop().time
+        until = now() + min(request.wait_ms / 1000 or math.inf, timeout / 2)
+        await self._bridge.barrier(timeout)  # A new or deposed leader may lack acknowledged records.
+        with self._store.read() as reader:
+            preview = Preview(reader, wanted, request.resume)
+
+        def advance() -> None:
+            with self._store.read() as reader:
+                preview.advance(reader)
+
+        while True:
+            await self._bridge.read_repaired(advance, timeout / 2)
+            if preview.progress.finished_at or now() >= until:
+                break
+            await asyncio.sleep(_SLICE_PAUSE_S)
+        answer = self._describe(wanted, preview.progress)
+        if not answer.finished:
+            answer.resume = preview.progress.SerializeToString()
+        return answer
+
+    def _check(self, request: pb.EraseRequest) -> pb.Erasure:
+        if not all(request.keys):
+            raise invalid("keys", "a key is empty; records without a key cannot be erased")
+        given = pb.Erasure(
+            erase_id=request.erase_id or secrets.token_bytes(16),
+            topics=request.topics,
+            patterns=request.patterns,
+            key_hashes=map(hash_key, request.keys),
+        )
+        return check_erasure(given, self._node.state_limits.max_erase_keys)
+
+    def _progress(self, wanted: pb.Erasure) -> log_pb2.ErasureProgress | None:
+        with self._store.read() as reader:
+            number = find_erasure(reader, wanted)
+            return None if number is None else progress_of_erasure(reader, number)
+
+    async def _begin(self, wanted: pb.Erasure, event: AuditEvent, timeout: float) -> None:
+        op, hashes = log_pb2.Op(erase=wanted), [each.hex() for each in wanted.key_hashes]
+        first, *further = (
+            event.adding(erase_id=wanted.erase_id.hex(), key_sha256=hashes[at : at + _HASHES_PER_RECORD])
+            for at in range(0, len(hashes), _HASHES_PER_RECORD)
+        )
+        await self._node.level.require(op)
+        await self._auditor.submit(first, op, timeout)
+        await asyncio.gather(*map(self._auditor.note, further))
+
+    def _describe(self, wanted: pb.Erasure, progress: log_pb2.ErasureProgress) -> pb.EraseResponse:
+        answer = pb.EraseResponse(
+            erase_id=wanted.erase_id,
+            finished=bool(progress.finished_at),
+            records=progress.records,
+            delayed=progress.delayed,
+            searched=progress.total if progress.finished_at else min(progress.searched, progress.total),
+            total=progress.total,
+        )
+        if progress.finished_at:
+            with self._store.read() as reader:
+                covered = (topics.read(reader, topic_id) for topic_id in progress.topic_ids)
+                answer.topics.extend(sorted(topic.name for topic in covered if topic is not None))
+                others = other_topics(reader, list(answer.topics))
+            answer.other_topics.extend(name for name in others if self._policy.may(Need(None, "topic", name)))
+            answer.hidden_topics = len(others) - len(answer.other_topics)
+        return answer
+
+    async def _confirm(self, index: int, timeout: float) -> list[str]:
+        """Wait until the other brokers have applied the log up to ``index``, and list those that have not."""
+        left = self._node.countdown(min(_CONFIRM_S, timeout))
+        while self._node.leader.leads:
+            behind = self.brokers_behind(index)
+            if not behind or not left():
+                return behind
+            await asyncio.sleep(_POLL_S)
+        raise NoLeaderError("this broker does not lead any more; repeat the call with its erase_id")
+
+    def brokers_behind(self, index: int) -> list[str]:
+        """List the other brokers that have not told this leader that they have applied ``index``."""
+        return sorted(peer.node_id for peer in self._node.engine.status().peers if peer.applied_index < index)

@@ -1,0 +1,1 @@
+"""Removes the records, producers and keys that have expired."""

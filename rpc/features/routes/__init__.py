@@ -1,0 +1,1 @@
+"""Manages routes, and copies their records."""

@@ -1,0 +1,278 @@
+"""Serves the Routes service. The leader answers for routes, because only it knows why one waits."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from itertools import islice
+
+from holdfast.cluster.delivery.dead_letters.record_format import Plain
+from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.cluster.delivery.log.windows import Window
+from holdfast.cluster.names import check_name
+from holdfast.cluster.routing.rule import Rule
+from holdfast.cluster.routing.trials import Explanation, Trial
+from holdfast.cluster.state.route_ops import check_definition
+from holdfast.cluster.state.route_view import (
+    StoredRoute,
+    describe_routes,
+    find_route,
+    progress_of,
+    scan_routes,
+    unknown_route,
+)
+from holdfast.conditions.budget import Evaluator
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.routes import may_read_sources, may_see, to_define
+from holdfast.rpc.access.rules import Free, on_topic
+from holdfast.rpc.node.caller import CALLER
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.runtime.service import Service, call
+from holdfast.storage import partitions, topics
+from holdfast.v1 import bus_pb2, log_pb2
+from holdfast.v1 import routes_pb2 as pb
+
+_PAGE = 50
+_DEFAULT_TRIED, _MAX_TRIED = 10_000, 1_000_000
+
+
+class RouteService(Service):
+    """Serves all calls of ``holdfast.v1.Routes``."""
+
+    @call(
+        "Routes/SetRoute",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("set route", f"route:{request.name}", request),
+        leader=True,
+    )
+    async def set(
+        self, request: pb.SetRouteRequest, timeout: float, event: AuditEvent
+    ) -> pb.SetRouteResponse:
+        """Create a route or change it.
+
+        Raises:
+            InvalidArgumentError: an expression is malformed, or records would go in a circle.
+            UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
+            FailedPreconditionError: the cluster's feature level is too low.
+        """
+        needs = list(to_define(request.definition))
+        if await self._node.may_only_repeat(needs, Need(None, "topic", request.definition.target)):
+            old = await self._find(request.name, timeout)
+            if old is not None and old.definition == check_definition(request.definition):
+                return pb.SetRouteResponse(route=self._describe_one(request.name), existed=True)
+            await self._policy.demand(needs)
+        left, definition = self._node.countdown(timeout), check_definition(request.definition)
+        Rule(request.name, definition)  # Compiling the expressions refuses a mistake with its column.
+        old = await self._find(request.name, timeout)
+        op = log_pb2.SetRouteOp(name=request.name, definition=definition, defined_by=CALLER.get().identity)
+        missed = 0
+        if old is None:
+            route = StoredRoute(request.name, log_pb2.RouteRow(definition=definition))
+            kind = request.start.WhichOneof("position")
+            op.earliest = kind not in (None, "latest")
+            if kind not in (None, "latest", "earliest"):
+                starts, missed = await self._resolve(route, request.start, "start", left())
+                op.starts.extend(starts)
+        else:
+            op.checked_target = await self._demand_target(old)
+        await self._node.submit(log_pb2.Op(set_route=op), left(), event)
+        with self._store.read() as reader:
+            sources = StoredRoute(request.name, log_pb2.RouteRow(definition=definition)).sources(
+                topics.scan(reader)
+            )
+            rule = Rule(request.name, definition, topics.find(reader, definition.target), sources=sources)
+        return pb.SetRouteResponse(
+            route=self._describe_one(request.name),
+            existed=old is not None,
+            warnings=rule.warnings,
+            missed=missed,
+        )
+
+    @call(
+        "Routes/SeekRoute",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("seek route", f"route:{request.name}", request),
+        leader=True,
+    )
+    async def seek(
+        self, request: pb.SeekRouteRequest, timeout: float, event: AuditEvent
+    ) -> pb.SeekRouteResponse:
+        """Move a route to another position in its sources.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            OffsetOutOfRangeError: an offset does not exist, or retention has removed records behind a cut.
+            FailedPreconditionError: the cluster's feature level is too low.
+        """
+        left, to = self._node.countdown(timeout), request.to
+        await self._catch_up(request.name, timeout)
+        with self._store.read() as reader:
+            route, generation = find_route(reader, request.name), progress_of(reader, request.name).generation
+        if route is None:
+            raise unknown_route(request.name)
+        await self._policy.demand(to_define(route.definition))
+        if to.WhichOneof("position") is None:
+            raise invalid("to", "to is missing: earliest, latest, a time, a cut or offsets")
+        starts, missed = await self._resolve(route, to, "to", left())
+        if to.HasField("offsets"):
+            starts = [each for each in starts if each.partition in to.offsets.offsets]
+        op = log_pb2.SeekRouteOp(
+            name=route.name, starts=starts, generation=generation, request_id=request.request_id
+        )
+        await self._node.submit(log_pb2.Op(seek_route=op), left(), event)
+        return pb.SeekRouteResponse(route=self._describe_one(request.name), missed=missed)
+
+    @call(
+        "Routes/DeleteRoute",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("delete route", f"route:{request.name}"),
+        leader=True,
+    )
+    async def delete(
+        self, request: pb.DeleteRouteRequest, timeout: float, event: AuditEvent
+    ) -> pb.DeleteRouteResponse:
+        """Delete a route.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+        """
+        left = self._node.countdown(timeout)
+        old = await self._find(request.name, timeout)
+        if old is None:
+            raise unknown_route(request.name)
+        op = log_pb2.DeleteRouteOp(name=request.name, checked_target=await self._demand_target(old))
+        await self._node.submit(log_pb2.Op(delete_route=op), left(), event)
+        return pb.DeleteRouteResponse()
+
+    @call("Routes/GetRoute", Free.SERVICE, leader=True)
+    async def get(self, request: pb.GetRouteRequest, timeout: float) -> pb.GetRouteResponse:
+        """Describe a route. The ends of its sources include all that was acknowledged before the call.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+        """
+        route = await self._find(request.name, timeout)
+        if route is not None and not may_see(self._policy, route):
+            await self._policy.demand([Need(None, "topic", route.definition.target)])
+        return pb.GetRouteResponse(route=self._describe_one(request.name))
+
+    @call("Routes/ListRoutes", Free.KNOWN, leader=True)
+    async def list(self, request: pb.ListRoutesRequest, timeout: float) -> pb.ListRoutesResponse:
+        """List a page of the routes that the caller may see."""
+        if request.after:
+            check_name(request.after, what="route", field="after")
+        await self._bridge.barrier(timeout)
+        await self._policy.catch_up()
+        with self._store.read() as reader:
+            page = tuple(islice(scan_routes(reader, request.after), _PAGE))
+            found = describe_routes(reader, [route for route in page if may_see(self._policy, route)])
+            last = page[-1].name if len(page) == _PAGE else ""
+            return pb.ListRoutesResponse(routes=map(self._for_caller, found), next=last)
+
+    @call("Routes/ExplainRoutes", on_topic(None))
+    async def explain(self, request: pb.ExplainRoutesRequest, timeout: float) -> pb.ExplainRoutesResponse:
+        """Say what the routes that the caller may see would do with a sample.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        await self._bridge.barrier(timeout)
+        topic, given = await self._topics.find(request.topic, timeout), request.record
+        headers = tuple((header.name, header.value) for header in given.headers)
+        record = Plain(given.key, given.value, given.timestamp_us or self._clock.wall_us(), headers)
+
+        with self._store.read() as reader:
+            routes = [route for route in scan_routes(reader) if may_see(self._policy, route)]
+        explanation = Explanation(routes, topic.name, record, self._node.copy_limits)
+
+        def step(evaluator: Evaluator) -> bool:
+            with self._store.read() as reader:
+                return explanation.step(reader, evaluator)
+
+        while await self._node.pacer.run(step):
+            await asyncio.sleep(0)  # Each step also compiles a route.
+        return pb.ExplainRoutesResponse(verdicts=explanation.verdicts)
+
+    @call("Routes/TestRoute", on_topic("consume"))
+    async def test(self, request: pb.TestRouteRequest, timeout: float) -> pb.TestRouteResponse:
+        """Count what a condition and a new key give for the latest records of a topic.
+
+        Raises:
+            InvalidArgumentError: an expression is malformed.
+            UnknownTopicError: there is no such topic.
+        """
+        if request.last > _MAX_TRIED:
+            raise invalid("last", f"last is {request.last}, and the maximum is {_MAX_TRIED}")
+        await self._bridge.barrier(timeout)
+        topic = await self._topics.find(request.topic, timeout)
+        definition = pb.RouteDefinition(where=request.where, new_key=request.new_key)
+        rule = Rule("", definition, topic, self._node.copy_limits, [topic])
+        with self._store.read() as reader:
+            trial = Trial(reader, topic, rule, request.last or _DEFAULT_TRIED)
+
+        def step() -> bool:
+            with self._store.read() as reader:
+                return trial.step(reader, self._node.pacer)
+
+        while await self._bridge.read_repaired(step, timeout):
+            await self._node.pacer.wait()
+        return trial.result
+
+    async def _catch_up(self, name: str, timeout: float) -> None:
+        check_name(name, what="route", field="name")
+        await self._bridge.barrier(timeout)
+        await self._policy.catch_up()
+
+    async def _find(self, name: str, timeout: float) -> StoredRoute | None:
+        await self._catch_up(name, timeout)
+        with self._store.read() as reader:
+            return find_route(reader, name)
+
+    async def _demand_target(self, route: StoredRoute) -> str:
+        await self._policy.demand([Need("manage", "topic", route.definition.target)])
+        return route.definition.target
+
+    async def _resolve(
+        self, route: StoredRoute, start: bus_pb2.Position, field: str, timeout: float
+    ) -> tuple[Sequence[log_pb2.FlowStart], int]:
+        """Return the offset of a position in each partition of the sources, and ``Window.missed``."""
+        kind = start.WhichOneof("position")
+        if kind in ("offset", "offsets") and (route.definition.patterns or len(route.definition.topics) > 1):
+            raise invalid(
+                field, "offsets need a single source; start several at earliest, latest, a time or a cut"
+            )
+        window = Window(start, now_us=self._clock.wall_us())
+
+        def find() -> dict[PartitionRef, int]:
+            states = {}
+            with self._store.read() as reader:
+                for topic in route.sources(topics.scan(reader)):
+                    if any(number >= topic.partitions for number in start.offsets.offsets):
+                        raise invalid(
+                            field, f"topic {topic.name!r} has partitions 0 to {topic.partitions - 1}"
+                        )
+                    for _, number, state in partitions.scan_states(reader, topic.id):
+                        states[PartitionRef(topic.name, topic.id, number)] = state
+                return window.positions(reader, states)
+
+        starts = [
+            log_pb2.FlowStart(topic_id=ref.topic_id, partition=ref.partition, offset=offset)
+            for ref, offset in (await self._bridge.read_repaired(find, timeout)).items()
+        ]
+        return starts, window.missed
+
+    def _describe_one(self, name: str) -> pb.Route:
+        with self._store.read() as reader:
+            route = find_route(reader, name)
+            if route is None:
+                raise unknown_route(name)
+            return self._for_caller(next(describe_routes(reader, [route], positions=True)))
+
+    def _for_caller(self, route: pb.Route) -> pb.Route:
+        # The store may show the step that ended a wait before the router has heard of it.
+        if route.lag:
+            route.waiting_reason = self._node.waiting_routes.get(route.name, "")
+        if route.counts.last_error and not may_read_sources(self._policy, route.definition):
+            route.counts.last_error = ""  # It may quote a record.
+        return route

@@ -1,0 +1,1 @@
+"""Manages delayed records and schedules, and appends their records when they are due."""

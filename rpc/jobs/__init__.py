@@ -1,1 +1,0 @@
-"""Runs a broker's background work."""

@@ -1,0 +1,102 @@
+"""Keeps the groups of this node for as long as it leads."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.results import Progress, Role
+from holdfast.errors import HoldfastError, NotDeliveredError, UnavailableError
+from holdfast.rpc.forwarding.leader_channel import moved
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.runtime.group_host import GroupHost, SessionClaim
+from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger(__name__)
+
+_STORE_LEASES_S = 2.0
+
+
+class Coordinator:
+    """Makes one ``GroupHost`` for each term in which this node leads, and ends it with the term."""
+
+    def __init__(self, bridge: EngineBridge, topology: Topology, make: Callable[[int], GroupHost]) -> None:
+        self._bridge = bridge
+        self._topology = topology
+        self._make = make
+        #: The host of the present term; None: this node does not lead, or nobody has needed it yet.
+        self.current: GroupHost | None = None
+        self.closed = False
+        bridge.listen(self._on_progress)
+
+    def host(self) -> GroupHost:
+        """Return the host of this leader's groups, creating it on the first call in a term.
+
+        Raises:
+            NoLeaderError: this node does not lead, or is stopping.
+        """
+        progress = self._bridge.progress
+        if progress.role is not Role.LEADER or self.closed:
+            raise moved(progress.leader_id, self._topology.client_address(progress.leader_id))
+        if self.current is None or self.current.term != progress.term:
+            self._end(moved(None, None))
+            self.current = self._make(progress.term)
+        return self.current
+
+    def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
+        """Claim records of a session on this node for a transaction.
+
+        Raises:
+            NotDeliveredError: no such session: this node has not led since it began.
+            HoldfastError: the session does not hold the records.
+        """
+        host = self.current
+        if host is None or host.term != self._bridge.progress.term:
+            raise NotDeliveredError(
+                f"no session {consumed.session[:40]!r} at this broker; join the group again",
+                metadata={"group": consumed.group},
+            )
+        return host.claim(consumed)
+
+    def workloads(self) -> dict[str, Workload]:
+        """Return each group's workload, or nothing on a follower. Safe to call from any thread."""
+        host = self.current
+        return {} if host is None else host.live.workloads()
+
+    @asynccontextmanager
+    async def transferring(self) -> AsyncIterator[None]:
+        """Store the leases of Receive for the next leader, and grant no new ones until the block ends."""
+        if (host := self.current) is None or host.store_leases is None:
+            yield
+            return
+        host.transfers += 1
+        try:
+            try:
+                await asyncio.wait_for(host.store_leases(), _STORE_LEASES_S)
+            except (TimeoutError, HoldfastError) as error:
+                logger.warning("records held through Receive may be delivered again early: %r", error)
+            yield
+        finally:
+            host.transfers -= 1
+
+    def close(self) -> None:
+        """End every session; clients are told to go to another broker."""
+        self.closed = True
+        self._end(UnavailableError("the broker is stopping; use another one"))
+
+    def _on_progress(self, progress: Progress) -> None:
+        if self.current is None:
+            return
+        if progress.role is Role.LEADER and progress.term == self.current.term:
+            self.current.heard(progress)
+        else:
+            self._end(moved(progress.leader_id, self._topology.client_address(progress.leader_id)))
+
+    def _end(self, error: HoldfastError) -> None:
+        host, self.current = self.current, None
+        if host is not None:
+            host.end(error)

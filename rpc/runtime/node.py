@@ -1,0 +1,257 @@
+"""Builds the parts that the services and jobs of one node share."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections import deque
+from collections.abc import Callable, Collection, Sequence
+from typing import Protocol
+
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.raft.membership.changes import Change
+from holdfast.cluster.results import EngineStatus
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.conditions.pacer import Pacer
+from holdfast.errors import NoLeaderError
+from holdfast.file_stores.targets import check_outside
+from holdfast.records import BatchLimits
+from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
+from holdfast.rpc.access.policy import Need, Policy
+from holdfast.rpc.access.refusals import Refusals
+from holdfast.rpc.features.archive.bucket import Bucket, open_bucket
+from holdfast.rpc.features.archive.engine import Archive
+from holdfast.rpc.features.compaction.engine import Compactor
+from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
+from holdfast.rpc.forwarding.leader_call import LeaderCall
+from holdfast.rpc.node.bridge import EngineBridge, Outcome
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.leader_waits import LeaderWaits
+from holdfast.rpc.node.schema_cache import SchemaCache
+from holdfast.rpc.node.topic_cache import TopicCache
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.overload.backlog import Backlogs
+from holdfast.rpc.overload.egress import Egress
+from holdfast.rpc.overload.load_shedding import LoadShedder
+from holdfast.rpc.overload.quotas import Quotas
+from holdfast.rpc.runtime.chunk_cache import ChunkCache
+from holdfast.rpc.runtime.coordinator import Coordinator
+from holdfast.rpc.runtime.group_host import GroupHost
+from holdfast.rpc.runtime.intake import Intake
+from holdfast.rpc.runtime.steps import StepDriver
+from holdfast.rpc.settings import MIB, Settings
+from holdfast.storage.port import Store
+from holdfast.v1 import log_pb2
+
+logger = logging.getLogger(__name__)
+
+
+class Engine(Protocol):
+    """Names what services ask ``cluster.engine.Engine`` directly, and not through the bridge."""
+
+    def status(self) -> EngineStatus: ...
+
+    def reconfigure(self, change: Change, token: object, deadline: float) -> None: ...
+
+    def raise_level(self, without: Collection[str], token: object, deadline: float) -> None: ...
+
+    def found(self, token: object, deadline: float) -> None: ...
+
+    def hand_over(self, node_id: str, timeout: float) -> None: ...
+
+    def rewind_clock(self) -> None: ...
+
+
+class Node:
+    """Holds everything that a service or a job may use. Make it on the event loop that serves the calls.
+
+    Args:
+        store: read in short snapshots.
+        version: shown by ``GetStatus``.
+        events: where events go; None: nowhere, and nothing is measured.
+        logged_events: where the events of groups, dead letters and refused publishes go instead.
+        connect: makes channels to other brokers.
+        delivery: bounds of readers and consumers; None: as the settings have them.
+        open_bucket: opens the archive's location.
+        random_bytes: draws values that a copy of this cluster must not draw too.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        topology: Topology,
+        store: Store,
+        bridge: EngineBridge,
+        engine: Engine,
+        clock: Clock,
+        version: str,
+        *,
+        events: EventSink | None = None,
+        logged_events: EventSink | None = None,
+        connect: ChannelFactory = insecure_channel,
+        delivery: DeliverySettings | None = None,
+        open_bucket: Callable[[str], Bucket] = open_bucket,
+        random_bytes: Callable[[int], bytes] = secrets.token_bytes,
+    ) -> None:
+        self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
+        self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
+        self.started = clock.monotonic()
+        self.events = events
+        self.logged_events = logged = logged_events or events
+        self.limits = limits = settings.limits
+        #: The limits of the copies that routes make.
+        self.copy_limits = BatchLimits(
+            max_record_bytes=limits.max_record_bytes, max_key_bytes=limits.max_key_bytes
+        )
+        #: The reason for each route that waits. It is replaced as a whole, so any thread may read it.
+        self.waiting_routes: dict[str, str] = {}
+        #: The reason for each erasure that waits, by its number.
+        self.waiting_erasures: dict[int, str] = {}
+        #: The warnings of this node's latest purges, each with the number of its erasure.
+        self.erasure_warnings: deque[tuple[int, str]] = deque(maxlen=1_000)
+        #: The number of archive objects that this node has searched or rewritten for erasures.
+        self.purged_objects = 0
+        #: The one budget for the conditions of all filters, named replays and routes.
+        self.pacer = Pacer()
+        self.state_limits = StateLimits()
+        self.delivery = bounds = delivery or _delivery_settings(settings)
+        #: The seconds that a call may take when its caller sets no deadline.
+        self.default_timeout = timeout = limits.default_deadline_ms / 1000
+
+        self.schemas = SchemaCache(clock, events)
+        self.level = FeatureLevel(
+            store, lambda: engine.status().level, lambda: bridge.barrier(timeout), bridge.report_needed
+        )
+        self.leader = LeaderCall(bridge, topology, connect)
+        self.leader_waits = LeaderWaits(bridge, bounds.max_sessions)
+        self.groups = Coordinator(bridge, topology, self._make_host)
+
+        self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
+        self.topics = TopicCache(store, bridge, lambda name: self.policy.may(Need(None, "topic", name)))
+        is_secure = bool(settings.tls.cert) or self.policy.required
+        self.auditor = Auditor(
+            bridge, Trail(store, clock, settings.node_id, self.level) if is_secure else None
+        )
+
+        calls, size = limits.max_inflight_calls, limits.max_inflight_bytes
+        self.admission = Admission(calls, size)
+        self.egress = Egress(
+            bounds.max_outgoing_bytes, bounds.max_outgoing_bytes_per_peer, bounds.stalled_after
+        )
+        self.intake = Intake(
+            bridge,
+            self.policy,
+            self.topics,
+            Quotas(store, bridge, calls // 4, size // 4, logged),
+            Backlogs(store, clock, max_calls=calls // 4, max_bytes=size // 4, emit=logged),
+            LoadShedder(calls, size, limits.max_wait_ms / 1000, lambda: engine.status().queue, logged),
+        )
+        self.steps = StepDriver(store, bridge, self.intake, clock)
+        self.compactor = Compactor(store, bridge, self.steps, clock, settings.maintenance, events)
+
+        def open_archive(url: str) -> Bucket:
+            check_outside(url, settings.data_path)
+            return open_bucket(url)
+
+        self.archive = Archive(
+            store,
+            bridge,
+            self.steps,
+            clock,
+            open_archive,
+            settings.archive.delete_after_ms,
+            events,
+            lambda: self.engine.status().peers,
+            random_bytes,
+        )
+        self.chunks = ChunkCache(
+            bridge.loop,
+            store,
+            self.archive.load,
+            lambda: self.catch_up(timeout),
+            settings.archive.cache_mib * MIB,
+        )
+        store.chunks, bridge.fetching = self.chunks.rows, self.chunks.read
+
+    @property
+    def archive_read_problem(self) -> str:
+        """Return why this broker cannot read some archived records, or else an empty text."""
+        return self.chunks.problem or self.archive.damage.own_finding
+
+    async def submit(
+        self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()
+    ) -> Outcome:
+        """Propose an operation once the cluster knows it, and wait until its effects can be read here.
+
+        Args:
+            event: what the audit topic records; None: no caller asked for this operation.
+
+        Raises:
+            FailedPreconditionError: the cluster is below the feature level of the operation or of a field.
+            HoldfastError: the engine or the state machine refused the operation.
+        """
+        await self.level.require(op)
+        if event is None:
+            return await self.bridge.submit(encode_op(op, batches), timeout)
+        return await self.auditor.submit(event, op, timeout, batches)
+
+    async def may_only_repeat(self, needs: Sequence[Need], to_see: Need) -> bool:
+        """Act as ``Policy.may_only_repeat``, but also return True if the log may have no room for the call.
+
+        Workers repeat their set-up at each start, and a full cluster needs its workers.
+        """
+        status = self.engine.status()
+        is_full = status.leader_id is not None and not (status.accepting_writes and status.has_room)
+        return await self.policy.may_only_repeat(needs, to_see) or is_full
+
+    async def catch_up(self, timeout: float) -> None:
+        """Wait until the store shows all that was acknowledged; without a leader, return at once.
+
+        Raises:
+            NoLeaderError: this broker has no data either, so it would deny that any topic or group exists.
+        """
+        try:
+            await self.bridge.barrier(timeout)
+        except NoLeaderError:
+            if self.bridge.progress.applied_index <= 1:  # Every log begins with one empty entry.
+                raise
+            logger.debug("no leader: a call reads the state as this broker knows it")
+
+    def countdown(self, timeout: float) -> Callable[[], float]:
+        """Return a function that tells how many seconds of ``timeout`` are left."""
+        end = self.clock.monotonic() + timeout
+        return lambda: max(end - self.clock.monotonic(), 0.0)
+
+    def _make_host(self, term: int) -> GroupHost:
+        return GroupHost(
+            term,
+            self.store,
+            self.bridge,
+            self.delivery,
+            self.state_limits,
+            self.logged_events,
+            lambda: self.topology.configuration.level,
+            self.auditor,
+            self.pacer,
+            self.chunks.request,
+        )
+
+
+def _delivery_settings(settings: Settings) -> DeliverySettings:
+    given = settings.delivery
+    outgoing = given.max_outgoing_mib * MIB
+    return DeliverySettings(
+        max_sessions=given.max_sessions,
+        max_replays=given.max_replays,
+        max_receivers_per_group=given.max_receivers_per_group,
+        max_outgoing_bytes=outgoing,
+        max_outgoing_bytes_per_peer=outgoing // 3,
+        batch_cache_bytes=given.batch_cache_mib * MIB,
+        settle_delay=given.settle_delay_ms / 1000,
+        commit_delay=given.commit_delay_ms / 1000,
+        rejoin=given.rejoin_ms / 1000,
+        handover=given.handover_ms / 1000,
+    )
