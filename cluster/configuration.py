@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from google.protobuf.message import DecodeError
 
 from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.common.feature_levels import REMOVED_BROKERS
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, LimitExceededError, StorageError
 from holdfast.storage.configuration import read_applied
 from holdfast.storage.port import Reader
@@ -23,8 +24,6 @@ from holdfast.v1 import log_pb2
 
 #: The maximum size of a cluster. Each broker gets the whole log from the leader, so more are not faster.
 MAX_MEMBERS = 32
-#: From this level on a configuration names the brokers that were removed last, at most ``MAX_MEMBERS``.
-_REMOVED_SINCE = 4
 #: A configuration remembers so many promotions. All of them must fit into a handshake.
 MAX_PARENTS = 8
 
@@ -177,7 +176,7 @@ class Configuration:
     def without(self, node_id: str) -> Configuration:
         """Return the configuration without a member, or without a broker of a lost site."""
         removed = self.removed
-        if (node_id in self or self.is_unfenced(node_id)) and self.level >= _REMOVED_SINCE:
+        if (node_id in self or self.is_unfenced(node_id)) and self.level >= REMOVED_BROKERS.level:
             removed = (*removed, node_id)[-MAX_MEMBERS:]
         members = tuple(member for member in self.members if member.node_id != node_id)
         unfenced = tuple(member for member in self.unfenced if member.node_id != node_id)

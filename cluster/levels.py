@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.errors import FailedPreconditionError
+from holdfast.common.feature_levels import RELEASES
 from holdfast.storage import identity
 from holdfast.storage.port import Writer
 
@@ -37,15 +37,7 @@ class Level(NamedTuple):
         return identity.format_of_level(self.number)
 
 
-#: Each level in order; what a release has used is never changed.
-LEVELS = (
-    Level(1, "0.1.0"),
-    Level(2, "0.2.0"),
-    Level(3, "0.3.0"),
-    Level(4, "0.4.0"),
-    Level(5, "0.5.0"),
-    Level(6, "0.6.0"),
-)
+LEVELS = tuple(Level(number, release) for number, release in RELEASES.items())
 FIRST = LEVELS[0].number
 LATEST = LEVELS[-1].number
 
@@ -63,28 +55,3 @@ def mark_store(w: Writer, number: int) -> None:
     """
     found = level(number)
     identity.set_format(w, found.format_version, found.release)
-
-
-class Feature(NamedTuple):
-    """Describes an operation or a field that a later level has brought.
-
-    Attributes:
-        needs: the subject and verb of the refusal below the level, such as "quotas need".
-        field: the field of the request that the refusal names.
-        harmless: values that mean the same as an absent field, so that they are dropped and not refused.
-    """
-
-    level: int
-    needs: str
-    field: str = ""
-    harmless: tuple[object, ...] = ()
-
-    def refusal(self, present: int) -> FailedPreconditionError:
-        """Return the error for a cluster at level ``present``, in which an older release may take part."""
-        release = level(self.level).release.removesuffix(".0")
-        facts = {"field": self.field} if self.field else {}
-        return FailedPreconditionError(
-            f"{self.needs} feature level {self.level}, and the cluster is at level {present}; "
-            f"once every broker runs release {release} or later: holdfast cluster upgrade",
-            metadata=facts | {"level": str(present), "needed": str(self.level)},
-        )

@@ -20,8 +20,8 @@ from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.cluster.routing.rule import GROUP_PREFIX, Rule
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.route_view import find_route
-from holdfast.cluster.state.seek import REDRIVES_SINCE_LEVEL
 from holdfast.cluster.topic_schema import SchemaSource, load_schema
+from holdfast.common.feature_levels import REDRIVES
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
 from holdfast.conditions.deletions import is_deletion, judge_deletion
@@ -132,7 +132,7 @@ class Redrive:
             append.schema_revision = min(each.target.schema_revision for each in own)
             op.transact.appends.append(append)
             batches += blobs
-        if self._level >= REDRIVES_SINCE_LEVEL:
+        if self._level >= REDRIVES.level:
             for route, records in Counter(each.route for each in step if each.route).items():
                 op.transact.routed.add(route=route, records=records)
         return op, batches
@@ -164,7 +164,7 @@ class Redrive:
         group = self._group(reader, death.group)
         reads = group is not None and group.definition.reads(target.name)
         addressed = bool(death.group) and (reads or target.name == death.topic)
-        keeps_key = self._level >= REDRIVES_SINCE_LEVEL
+        keeps_key = self._level >= REDRIVES.level
         copy = record_format.redriven(
             found.letter, for_group=addressed, target=target.name, keeps_key=keeps_key
         )

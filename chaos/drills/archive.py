@@ -12,7 +12,7 @@ import holdfast
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.s3.servers import FileServer, SeaweedFS
-from holdfast.cluster.state.context import ARCHIVE
+from holdfast.common.feature_levels import ARCHIVE
 from holdfast.errors import DeadlineExceededError
 
 _LATE_GROUP = "latecomers"

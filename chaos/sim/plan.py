@@ -14,11 +14,9 @@ from dataclasses import dataclass, replace
 from holdfast.chaos.sim.changes import draw_fault, with_changes
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import with_losses
-from holdfast.cluster.delivery.log.cuts import CUTS
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.cluster.state.later_fields import FILTERS, TENANTS
-from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, REPLAYS, ROUTES
+from holdfast.common.feature_levels import COMPACTION, CUTS, DELAYS, ERASE, FILTERS, REPLAYS, ROUTES, TENANTS
 
 #: Kinds of faults, and how often each is drawn.
 KINDS: dict[str, float] = {

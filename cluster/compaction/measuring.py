@@ -6,8 +6,8 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.wanted import WantedBatches
 from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK
 from holdfast.cluster.configuration import applied_level
-from holdfast.cluster.state.context import MEASURING
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.feature_levels import MEASURING
 from holdfast.storage import cursors, journal, references
 from holdfast.storage.batch_rows import BATCH_OVERHEAD
 from holdfast.storage.damage import DamagedRowError

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from holdfast.cluster.commands import decode_entry
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.erasure.stripping import strip
+from holdfast.common.feature_levels import STRIPPED_ENTRIES
 from holdfast.errors import FailedPreconditionError, StorageError, StorageFullError
 from holdfast.storage import erasures, journal, partitions
 from holdfast.storage.port import Reader, Staged, Store, Table
@@ -21,8 +22,6 @@ from holdfast.storage.port import Reader, Staged, Store, Table
 #: Called with the bytes copied so far, and an estimate of all bytes.
 Report = Callable[[int, int], None]
 
-#: Releases that know only lower feature levels cannot read stripped entries.
-_STRIPS_FROM_LEVEL = 4
 _COMMIT_BYTES = 8 << 20
 #: Free space beyond the copy itself, for its write-ahead log and for pages that its commits replace.
 _MARGIN_BYTES = 4 << 20
@@ -125,7 +124,7 @@ class _Copy:
         term = journal.verified_term(r, applied)
         if term is None:
             raise journal.missing(applied)
-        strips = applied_level(r) >= _STRIPS_FROM_LEVEL
+        strips = applied_level(r) >= STRIPPED_ENTRIES.level
         # Index rows are ordered by partition, and there may be more than fit into memory. SQLite sorts
         # their positions in a temporary file, which has no name and so never outlives the process.
         with closing(sqlite3.connect("")) as db:

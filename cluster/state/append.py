@@ -12,10 +12,11 @@ import xxhash
 
 from holdfast.cluster.state.catalog import no_such_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.limits import UPGRADE_REMEDY, WIDE_LEVEL
+from holdfast.cluster.state.limits import UPGRADE_REMEDY
 from holdfast.cluster.state.marks import check_marks, store_marks
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.sequences import Duplicate, advance, check_sequence
+from holdfast.common.feature_levels import WIDE_LIMITS
 from holdfast.errors import InvalidArgumentError, LimitExceededError, MalformedBatchError
 from holdfast.storage import partitions, producers
 from holdfast.storage.batch_rows import BATCH_OVERHEAD
@@ -187,4 +188,4 @@ def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, b
 
 def producers_remedy(level: int) -> str:
     """Say what helps when the cluster knows too many producers."""
-    return UPGRADE_REMEDY if level < WIDE_LEVEL else "lower the brokers' maintenance.producer_idle_ms"
+    return UPGRADE_REMEDY if level < WIDE_LIMITS.level else "lower the brokers' maintenance.producer_idle_ms"

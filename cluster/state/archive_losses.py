@@ -5,15 +5,12 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, MAX_SETTLED, note_rewrite
 from holdfast.cluster.state.context import EntryContext
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.storage import archive
 from holdfast.storage.batch_rows import ChunkRow
 from holdfast.v1 import log_pb2
-
-LOSSES = Feature(6, "giving up archived records needs")
 
 
 def report_damage(context: EntryContext, op: log_pb2.ReportDamageOp) -> log_pb2.OpResult:

@@ -10,7 +10,6 @@ import xxhash
 from msgspec.structs import replace
 
 from holdfast.cluster.configuration import applied_configuration
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
@@ -30,8 +29,6 @@ MAX_SETTLED = 256
 MAX_TEXT = 1_024
 #: The log remembers this many traces, so that one which reaches the store late does not look like a twin's.
 MAX_TRACES = 64
-
-TWINS = Feature(6, "telling copies of a cluster apart needs")
 
 
 def expect_location(r: Reader) -> log_pb2.ArchiveLocation:

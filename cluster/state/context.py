@@ -4,20 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.catalog import Catalog
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.feature_levels import MEASURING
 from holdfast.storage import references
 from holdfast.storage.port import Writer
-
-#: From this level on, the store also tracks how many bytes of each log entry are no longer used.
-MEASURING = Feature(5, "measuring log entries needs")
-#: From this level on, a deleted topic leaves a row by which a reader from an earlier cut is warned.
-DELETED_NAMES = Feature(6, "warnings of deleted topics need")
-#: From this level on, trims, topic deletions and named replays record which records a reader has missed.
-WINDOWS = Feature(5, "complete windows need")
-ARCHIVE = Feature(5, "the archive needs")
 
 
 @dataclass(slots=True)

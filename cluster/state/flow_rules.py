@@ -18,11 +18,12 @@ from msgspec.structs import replace
 
 from holdfast.cluster.names import ReplayId, replay_of
 from holdfast.cluster.state.catalog import partition_state
-from holdfast.cluster.state.context import WINDOWS, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
 from holdfast.cluster.state.missed import count_gap
 from holdfast.cluster.state.replay_ops import add_counts
 from holdfast.cluster.state.replay_view import count_missed, unsettled_between
+from holdfast.common.feature_levels import WINDOWS
 from holdfast.errors import (
     FencedError,
     InvalidArgumentError,

@@ -9,17 +9,12 @@ from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.names import check_group_name
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
-from holdfast.cluster.state.group_view import (
-    CAVEATS_SINCE_LEVEL,
-    definition_of,
-    group_message,
-    stored,
-    unknown_group,
-)
+from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
 from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow
+from holdfast.common.feature_levels import CAVEATS
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -184,7 +179,7 @@ def _note_changes(
     context: EntryContext, about: log_pb2.GroupRow, wanted: Definition, has: Definition
 ) -> None:
     """Record changes of the definition, because earlier records were handled under the old settings."""
-    if context.level < CAVEATS_SINCE_LEVEL:
+    if context.level < CAVEATS.level:
         return
     if wanted.where != has.where:
         about.filter_changed_at = context.index

@@ -13,10 +13,6 @@ from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2, log_pb2
 
-#: From this level on, rows record events such as filter changes and discards, after which a settled record
-#: was not necessarily handled.
-CAVEATS_SINCE_LEVEL = 5
-
 
 def group_message(
     reader: Reader, name: str, *, members: bool = True, partitions: bool = True

@@ -13,31 +13,41 @@ from typing import NamedTuple
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from holdfast.cluster.delivery.log.cuts import CUTS
-from holdfast.cluster.levels import LATEST, Feature
-from holdfast.cluster.state.archive_ops import TWINS
-from holdfast.cluster.state.context import ARCHIVE
-from holdfast.cluster.state.missed import MISSED
-from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS, SCHEMAS
-from holdfast.cluster.state.settle import OPERATOR_ACTIONS, TRACEBACKS
-from holdfast.cluster.state.tallies import TALLIES
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.state.operations import OPERATIONS
+from holdfast.common.feature_levels import (
+    ARCHIVE,
+    BACKLOG_LIMITS,
+    COMPACTION,
+    CUTS,
+    DELAYS,
+    ERASE,
+    FILTER_LETTERS,
+    FILTERS,
+    GROUP_EXCLUSIONS,
+    MISSED,
+    OPERATOR_ACTIONS,
+    PARTIAL_UPDATES,
+    PRINCIPALS,
+    PRIORITIES,
+    ROUTE_EXCLUSIONS,
+    ROUTED_REDRIVES,
+    SCHEMAS,
+    TALLIES,
+    TENANTS,
+    TRACEBACKS,
+    TWINS,
+    Feature,
+)
 from holdfast.v1 import log_pb2
 from holdfast.v1.records_pb2 import PRIORITY_NORMAL
-
-#: Groups that share their records fairly between tenants.
-TENANTS = Feature(3, "fair_by needs", "fair_by")
-#: Updates of a topic that leave some of its limits unchanged.
-PARTIAL_UPDATES = Feature(4, "partial updates need", "unchanged")
-
-#: Groups that are sent only the records that match a condition.
-FILTERS = Feature(4, "filters of groups need", "where", ("",))
 
 #: The feature of each later field, by its full name. Operations declare theirs in ``operations.py``.
 SINCE: Mapping[str, Feature] = {
     **{f"holdfast.v1.Op.{name}": each.since for name, each in OPERATIONS.items() if each.since},
-    "holdfast.v1.Op.principal": Feature(2, "principals need"),
-    "holdfast.v1.TopicLimits.priority": Feature(3, "priorities need", "limits.priority", (PRIORITY_NORMAL,)),
-    "holdfast.v1.TopicLimits.backlog": Feature(3, "backlog limits need", "limits.backlog"),
+    "holdfast.v1.Op.principal": PRINCIPALS,
+    "holdfast.v1.TopicLimits.priority": PRIORITIES._replace(harmless=(PRIORITY_NORMAL,)),
+    "holdfast.v1.TopicLimits.backlog": BACKLOG_LIMITS,
     "holdfast.v1.TopicLimits.compact_after_ms": COMPACTION,
     "holdfast.v1.TopicLimits.tombstone_ttl_ms": COMPACTION._replace(field="limits.tombstone_ttl_ms"),
     "holdfast.v1.TopicLimits.archive_after_ms": ARCHIVE._replace(
@@ -49,15 +59,13 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
     "holdfast.v1.GroupDefinition.where": FILTERS,
-    "holdfast.v1.GroupDefinition.dead_letter_filter_errors": Feature(
-        5, "dead letters of filters need", "on_filter_error", (False,)
-    ),
+    "holdfast.v1.GroupDefinition.dead_letter_filter_errors": FILTER_LETTERS,
     "holdfast.v1.TrimOp.groups_behind": MISSED,
     "holdfast.v1.TrimOp.next_move": MISSED,
     "holdfast.v1.TrimOp.count_only": MISSED,
     "holdfast.v1.FlowSettle.tallies": TALLIES,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
-    "holdfast.v1.GroupDefinition.exclude": Feature(4, "topics that a pattern leaves out need", "exclude"),
+    "holdfast.v1.GroupDefinition.exclude": GROUP_EXCLUSIONS,
     "holdfast.v1.AppendOp.schema_revision": SCHEMAS,
     "holdfast.v1.DelayItem.schema_revision": SCHEMAS,
     "holdfast.v1.Position.cut": CUTS,
@@ -67,8 +75,8 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.EraseStepOp.swap": ARCHIVE,
     "holdfast.v1.OpenObjectOp.salt": TWINS,
     "holdfast.v1.TransactOp.delays": DELAYS,
-    "holdfast.v1.TransactOp.routed": Feature(5, "counts of redrives through routes need"),
-    "holdfast.v1.RouteDefinition.exclude": Feature(5, "exclusions of routes need", "exclude"),
+    "holdfast.v1.TransactOp.routed": ROUTED_REDRIVES,
+    "holdfast.v1.RouteDefinition.exclude": ROUTE_EXCLUSIONS,
 }
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-#: From this feature level on, keys and producers have wide limits, and a shorter window reaches stored keys.
-WIDE_LEVEL = 6
-UPGRADE_REMEDY = f"raise the limit with feature level {WIDE_LEVEL}: holdfast cluster upgrade"
+from holdfast.common.feature_levels import WIDE_LIMITS
+
+UPGRADE_REMEDY = f"raise the limit with feature level {WIDE_LIMITS.level}: holdfast cluster upgrade"
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from itertools import islice
 
-from holdfast.cluster.delivery.log.cuts import CUTS
 from holdfast.cluster.state.catalog import check_partition, partition_state
-from holdfast.cluster.state.context import WINDOWS, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import PartitionTrimmed, ProducersExpired
 from holdfast.cluster.state.missed import count_deletion, count_trim
+from holdfast.common.feature_levels import CUTS, WINDOWS
 from holdfast.errors import UnknownTopicError
 from holdfast.storage import cursors, groups, partitions, producers
 from holdfast.storage.port import Writer

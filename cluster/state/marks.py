@@ -15,7 +15,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.limits import UPGRADE_REMEDY, WIDE_LEVEL
+from holdfast.cluster.state.limits import UPGRADE_REMEDY
+from holdfast.common.feature_levels import WIDE_LIMITS
 from holdfast.errors import (
     DuplicateKeysError,
     FailedPreconditionError,
@@ -109,7 +110,7 @@ def check_room(context: EntryContext, topic_id: int, wanted: int) -> None:
 
 def marks_remedy(level: int) -> str:
     """Say what helps when the cluster remembers too many idempotency keys."""
-    return UPGRADE_REMEDY if level < WIDE_LEVEL else "shorten idempotency_ttl_ms of the busiest topics"
+    return UPGRADE_REMEDY if level < WIDE_LIMITS.level else "shorten idempotency_ttl_ms of the busiest topics"
 
 
 def store_marks(
@@ -143,14 +144,14 @@ def expire_marks(context: EntryContext, op: log_pb2.ExpireMarksOp) -> log_pb2.Op
 
 def begin_shortening(context: EntryContext, topic_id: int) -> None:
     """Have the next ExpireMarksOps apply a topic's shorter window, or its deletion, to its stored marks."""
-    if context.level >= WIDE_LEVEL and cursors.marks_of(context.w, topic_id):
+    if context.level >= WIDE_LIMITS.level and cursors.marks_of(context.w, topic_id):
         cursors.set_shortening(context.w, topic_id, NO_DIGEST)
 
 
 def _shorten(context: EntryContext) -> None:
     """Keep the next ``step_rows`` marks no longer than a new one. A mark does not tell its own age."""
     w, step = context.w, context.limits.step_rows
-    if context.level < WIDE_LEVEL or (position := cursors.shortening(w)) is None:
+    if context.level < WIDE_LIMITS.level or (position := cursors.shortening(w)) is None:
         return
     topic = topics.read(w, position[0])
     keys = list(islice(marks.keys_from(w, *position), step + 1))

@@ -11,13 +11,13 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.names import is_hidden
-from holdfast.cluster.state.context import DELETED_NAMES, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.group_positions import floors_of, indexed_start
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.replay_view import unsettled_between
+from holdfast.common.feature_levels import DELETED_NAMES, MISSED
 from holdfast.errors import FencedError
 from holdfast.storage import archive, cursors, groups, partitions, topics
 from holdfast.storage.batch_rows import IndexRow
@@ -26,8 +26,6 @@ from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
-
-MISSED = Feature(5, "counts of missed records need")
 
 
 def note_move(context: EntryContext, group: str) -> None:

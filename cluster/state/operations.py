@@ -6,13 +6,12 @@ from collections.abc import Callable, Mapping
 from enum import Flag, auto
 from typing import NamedTuple
 
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.state import archive_ops
 from holdfast.cluster.state.access import change_access
 from holdfast.cluster.state.append import apply_append
-from holdfast.cluster.state.archive_losses import LOSSES, forget_chunks, report_damage
+from holdfast.cluster.state.archive_losses import forget_chunks, report_damage
 from holdfast.cluster.state.audited import audited
-from holdfast.cluster.state.context import ARCHIVE, MEASURING, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
 from holdfast.cluster.state.fire import fire
 from holdfast.cluster.state.group_ops import delete_group, put_group
@@ -34,6 +33,8 @@ from holdfast.cluster.state.settle import settle
 from holdfast.cluster.state.sweep import sweep
 from holdfast.cluster.state.topic_ops import create_topic, delete_topic, update_topic
 from holdfast.cluster.state.transact import transact
+from holdfast.common import feature_levels as since
+from holdfast.common.feature_levels import Feature
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import log_pb2
 
@@ -88,35 +89,22 @@ def apply_op(context: EntryContext, op: log_pb2.Op, blob_start: int, blob_length
     return declared.apply(context, getattr(op, kind))
 
 
-#: Audited operations: secure brokers write no audit records below this level.
-AUDIT = Feature(3, "the audit topic needs")
-ERASE = Feature(4, "erasing needs")
-DELAYS = Feature(4, "delayed records need")
-SCHEDULES = Feature(4, "schedules need")
-
-ROUTES = Feature(4, "routes need")
-COMPACTION = Feature(4, "compaction needs", "limits.compact_after_ms", (0,))
-REPLAYS = Feature(4, "named replays need")
-SCHEMAS = Feature(5, "schemas need")
-
 #: Every operation, by its name in log.proto.
 OPERATIONS: Mapping[str, Operation] = {
     "append": Operation(apply_append, has_blob=True),
     "settle": Operation(settle, has_blob=True),
     "transact": Operation(transact, has_blob=True),
-    "audited": Operation(lambda *args: audited(apply_op, *args), AUDIT, has_blob=True),
+    "audited": Operation(lambda *args: audited(apply_op, *args), since.AUDIT, has_blob=True),
     "create_topic": Operation(create_topic, touches=Touches.TOPICS | Touches.PARTITIONS),
     "update_topic": Operation(update_topic, touches=Touches.TOPICS | Touches.PARTITIONS),
     "delete_topic": Operation(delete_topic, touches=Touches.TOPICS | Touches.PARTITIONS | Touches.PRODUCERS),
-    "set_schema": Operation(set_schema, SCHEMAS, Touches.TOPICS),
-    "delete_schema": Operation(delete_schema, SCHEMAS, Touches.TOPICS),
+    "set_schema": Operation(set_schema, since.SCHEMAS, Touches.TOPICS),
+    "delete_schema": Operation(delete_schema, since.SCHEMAS, Touches.TOPICS),
     # A trim may be a step of a topic's deletion, which removes its producers.
     "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
     "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),
     "expire_marks": Operation(expire_marks),
-    "rewind_clock": Operation(
-        rewind_clock, Feature(4, "rewinding the clock needs"), Touches.PARTITIONS | Touches.PRODUCERS
-    ),
+    "rewind_clock": Operation(rewind_clock, since.CLOCK_REWINDS, Touches.PARTITIONS | Touches.PRODUCERS),
     "commit_offsets": Operation(commit_offsets),
     "put_group": Operation(put_group),
     "reshape": Operation(reshape),
@@ -124,31 +112,31 @@ OPERATIONS: Mapping[str, Operation] = {
     "delete_group": Operation(delete_group),
     "restore": Operation(restore),
     "sweep": Operation(sweep),
-    "change_access": Operation(change_access, Feature(3, "grants and tokens need")),
-    "change_quota": Operation(change_quota, Feature(3, "quotas need")),
-    "erase": Operation(erase, ERASE),
-    "erase_step": Operation(erase_step, ERASE, has_blob=True),
-    "fire": Operation(fire, DELAYS, has_blob=True),
-    "set_schedule": Operation(set_schedule, SCHEDULES),
-    "delete_schedule": Operation(delete_schedule, SCHEDULES),
-    "pause_schedule": Operation(pause_schedule, Feature(5, "pausing a schedule needs")),
-    "set_route": Operation(set_route, ROUTES),
-    "delete_route": Operation(delete_route, ROUTES),
-    "seek_route": Operation(seek_route, Feature(5, "moving a route needs")),
-    "route_step": Operation(route_step, ROUTES, has_blob=True),
-    "rewrite": Operation(rewrite, Feature(4, "removing records needs"), has_blob=True),
-    "compacted": Operation(compacted, COMPACTION),
-    "measure": Operation(measure, MEASURING),
-    "start_replay": Operation(start_replay, REPLAYS),
-    "change_replay": Operation(change_replay, REPLAYS),
-    "cancel_replay": Operation(cancel_replay, REPLAYS),
-    "report_damage": Operation(report_damage, LOSSES),
-    "forget_chunks": Operation(forget_chunks, LOSSES),
+    "change_access": Operation(change_access, since.ACCESS),
+    "change_quota": Operation(change_quota, since.QUOTAS),
+    "erase": Operation(erase, since.ERASE),
+    "erase_step": Operation(erase_step, since.ERASE, has_blob=True),
+    "fire": Operation(fire, since.DELAYS, has_blob=True),
+    "set_schedule": Operation(set_schedule, since.SCHEDULES),
+    "delete_schedule": Operation(delete_schedule, since.SCHEDULES),
+    "pause_schedule": Operation(pause_schedule, since.SCHEDULE_PAUSES),
+    "set_route": Operation(set_route, since.ROUTES),
+    "delete_route": Operation(delete_route, since.ROUTES),
+    "seek_route": Operation(seek_route, since.ROUTE_SEEKS),
+    "route_step": Operation(route_step, since.ROUTES, has_blob=True),
+    "rewrite": Operation(rewrite, since.REWRITES, has_blob=True),
+    "compacted": Operation(compacted, since.COMPACTION),
+    "measure": Operation(measure, since.MEASURING),
+    "start_replay": Operation(start_replay, since.REPLAYS),
+    "change_replay": Operation(change_replay, since.REPLAYS),
+    "cancel_replay": Operation(cancel_replay, since.REPLAYS),
+    "report_damage": Operation(report_damage, since.LOSSES),
+    "forget_chunks": Operation(forget_chunks, since.LOSSES),
     # A change of topics wakes the jobs of every broker, which these two operations need.
-    "set_archive": Operation(archive_ops.set_archive, ARCHIVE, Touches.TOPICS),
-    "check_archive": Operation(archive_ops.check_archive, ARCHIVE, Touches.TOPICS),
-    "open_object": Operation(archive_ops.open_object, ARCHIVE),
-    "add_trace": Operation(archive_ops.add_trace, archive_ops.TWINS),
-    "store_chunks": Operation(archive_ops.store_chunks, ARCHIVE),
-    "settle_objects": Operation(archive_ops.settle_objects, ARCHIVE),
+    "set_archive": Operation(archive_ops.set_archive, since.ARCHIVE, Touches.TOPICS),
+    "check_archive": Operation(archive_ops.check_archive, since.ARCHIVE, Touches.TOPICS),
+    "open_object": Operation(archive_ops.open_object, since.ARCHIVE),
+    "add_trace": Operation(archive_ops.add_trace, since.TWINS),
+    "store_chunks": Operation(archive_ops.store_chunks, since.ARCHIVE),
+    "settle_objects": Operation(archive_ops.settle_objects, since.ARCHIVE),
 }

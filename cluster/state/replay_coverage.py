@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.cluster.state.context import WINDOWS, EntryContext
+from holdfast.cluster.state.context import EntryContext
+from holdfast.common.feature_levels import WINDOWS
 from holdfast.storage import acks, bits, flow_keys, flows, groups
 from holdfast.storage.port import Writer
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from holdfast.cluster.names import check_name, check_replay_name
-from holdfast.cluster.state.context import WINDOWS, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import too_many
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.replay_coverage import Coverage, open_position, settled_part
@@ -22,6 +22,7 @@ from holdfast.cluster.state.replay_view import (
     scan_replays,
     unknown_replay,
 )
+from holdfast.common.feature_levels import WINDOWS
 from holdfast.errors import (
     FailedPreconditionError,
     GroupConflictError,

@@ -6,8 +6,8 @@ import msgspec
 
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit, Range, check_room, open_flow, ranges_of
-from holdfast.cluster.state.group_view import CAVEATS_SINCE_LEVEL
 from holdfast.cluster.state.settle import add_state, check_size, find_group, note_discarded
+from holdfast.common.feature_levels import CAVEATS
 from holdfast.errors import InvalidArgumentError, LimitExceededError
 from holdfast.storage import retries
 from holdfast.storage.retries import State
@@ -55,7 +55,7 @@ def restore(context: EntryContext, op: log_pb2.RestoreOp) -> log_pb2.OpResult:
     for wanted, edit, offsets in zip(op.flows, edits, taken, strict=True):
         if edit is not None:
             edit.write()
-            if op.settle and offsets and context.level >= CAVEATS_SINCE_LEVEL:
+            if op.settle and offsets and context.level >= CAVEATS.level:
                 note_discarded(context, edit, offsets[0], offsets[-1] + 1)
         add_state(result.settle, wanted, edit, offsets)
     return result

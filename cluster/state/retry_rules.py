@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 from holdfast.cluster.group_definition import Definition, backoff_ms
-from holdfast.cluster.levels import Feature
+from holdfast.common.feature_levels import SECOND_LOSS
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage.retries import NEVER_US, RetryRow, State, cut
 from holdfast.v1 import log_pb2
@@ -17,7 +17,6 @@ PARK = log_pb2.RETRY_CAUSE_PARK
 REJECT = log_pb2.RETRY_CAUSE_REJECT
 LET_GO = log_pb2.RETRY_CAUSE_LET_GO
 
-SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")
 
 #: The causes that count as an attempt.
 _CHARGED = frozenset((NACK, EXPIRED, LOST, REJECT))

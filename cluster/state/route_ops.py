@@ -11,7 +11,7 @@ from holdfast.cluster.group_definition import check_exclude, check_sources
 from holdfast.cluster.names import AUDIT_TOPIC, check_name
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.catalog import check_partition, partition_state
-from holdfast.cluster.state.context import WINDOWS, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.route_circles import check_route_closes_no_circle
 from holdfast.cluster.state.route_view import (
@@ -22,6 +22,7 @@ from holdfast.cluster.state.route_view import (
     scan_routes,
     unknown_route,
 )
+from holdfast.common.feature_levels import ROUTE_ERROR_TIMES, WINDOWS
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -36,8 +37,6 @@ from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Reader, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, routes_pb2
-
-_ERROR_TIMES_SINCE_LEVEL = 5
 
 
 def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult:
@@ -162,7 +161,7 @@ def route_step(
         progress.counts.errors += op.counts.errors
         progress.counts.missed += op.counts.missed
         progress.counts.last_error = op.counts.last_error or progress.counts.last_error
-        if op.counts.errors and context.level >= _ERROR_TIMES_SINCE_LEVEL:
+        if op.counts.errors and context.level >= ROUTE_ERROR_TIMES.level:
             progress.last_error_at_us = context.time_us
         routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     return log_pb2.OpResult()

@@ -12,15 +12,12 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
 from holdfast.cluster.state.missed import note_move
+from holdfast.common.feature_levels import REDRIVES, RESTARTS
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
 from holdfast.storage.groups import CommittedOffset
 from holdfast.storage.port import Writer
 from holdfast.v1 import groups_pb2, log_pb2
-
-_RESTARTS_SINCE_LEVEL = 4
-#: From this level on, every broker follows ``holdfast.common.redrives``.
-REDRIVES_SINCE_LEVEL = 5
 
 
 class _Goal(NamedTuple):
@@ -98,12 +95,12 @@ def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) 
 
 def notes_first_position(level: int, dead_letter_topic: str) -> bool:
     """Tell whether a group's first position in a partition is stored as a restart."""
-    return level >= (_RESTARTS_SINCE_LEVEL if dead_letter_topic else REDRIVES_SINCE_LEVEL)
+    return level >= (RESTARTS.level if dead_letter_topic else REDRIVES.level)
 
 
 def note_restart(context: EntryContext, group: str, start: CommittedOffset) -> None:
     """Store that a group reads a partition from an offset on, so that it can skip redriven copies."""
-    if context.level >= _RESTARTS_SINCE_LEVEL:
+    if context.level >= RESTARTS.level:
         flow = flows.read(context.w, group, start.topic_id, start.partition)
         flow = replace(
             flow, restart_index=context.index, restart_offset=start.offset, discarded_first=0, discarded_end=0

@@ -13,7 +13,6 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from holdfast.cluster.group_definition import Definition
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.append import Checked, check_append, store_append
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
@@ -23,6 +22,7 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.retry_rules import LET_GO, check_cause, next_row
 from holdfast.cluster.state.tallies import count_tallies, store_tallies
+from holdfast.common.feature_levels import OPERATOR_ACTIONS
 from holdfast.errors import (
     AlreadySettledError,
     FencedError,
@@ -34,9 +34,6 @@ from holdfast.errors import (
 from holdfast.storage import erasures, flows, groups, retries, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.v1 import bus_pb2, log_pb2
-
-OPERATOR_ACTIONS = Feature(5, "actions on a stuck record need")
-TRACEBACKS = Feature(5, "stored tracebacks need")
 
 
 def settle(

@@ -10,14 +10,11 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.cluster.state.group_view import stored
 from holdfast.storage import bits, groups
 from holdfast.v1 import log_pb2
-
-TALLIES = Feature(5, "stored counts of settled records need")
 
 
 def count_tallies(edit: FlowEdit, wanted: log_pb2.FlowSettle, counts: Counter[int]) -> None:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from holdfast.cluster.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state import backlog_limits, replay_ops, route_ops
 from holdfast.cluster.state.archive_ops import expect_location
-from holdfast.cluster.state.context import ARCHIVE, EntryContext
+from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
 from holdfast.cluster.state.limits import StateLimits
@@ -17,6 +17,7 @@ from holdfast.cluster.state.marks import begin_shortening
 from holdfast.cluster.state.missed import count_deletion, note_deletion
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
+from holdfast.common.feature_levels import ARCHIVE
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
 from holdfast.storage import archive, delayed, groups, lineage, partitions, schemas, topics
 from holdfast.storage.port import Reader

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
 from holdfast.cluster.state import flow_rules
 from holdfast.cluster.state import marks as mark_rules
@@ -24,6 +23,7 @@ from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.cluster.state.route_ops import count_routed
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.settle import check_not_erased
+from holdfast.common.feature_levels import Feature
 from holdfast.errors import (
     AlreadySettledError,
     HoldfastError,

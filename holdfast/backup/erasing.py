@@ -9,7 +9,7 @@ from holdfast.backup.offline_log import OfflineLog
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.state.erase import covered_topics
-from holdfast.cluster.state.operations import ERASE
+from holdfast.common.feature_levels import ERASE
 from holdfast.storage import archive, chunks, erasures
 from holdfast.storage.port import Store
 from holdfast.v1 import erasures_pb2, log_pb2

@@ -8,8 +8,9 @@ from holdfast.backup.archived_chunks import ArchivedChunks
 from holdfast.backup.offline_log import OfflineLog
 from holdfast.client.model.archive import ArchiveGap
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.state.archive_losses import LOSSES, forget_op
+from holdfast.cluster.state.archive_losses import forget_op
 from holdfast.cluster.state.archive_ops import MAX_BATCHES
+from holdfast.common.feature_levels import LOSSES
 from holdfast.storage import archive, topics
 from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Store

@@ -11,8 +11,6 @@ from holdfast.errors import FailedPreconditionError
 
 #: The first release that knows each level.
 RELEASES = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0", 5: "0.5.0", 6: "0.6.0"}
-FIRST = min(RELEASES)
-LATEST = max(RELEASES)
 
 
 class Feature(NamedTuple):

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeVar
 
 from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast.common.feature_levels import ARCHIVE
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
@@ -20,7 +21,6 @@ from holdfast.text.shell import command
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
-_ARCHIVE_LEVEL = 5
 #: A record that fails once and succeeds at its next attempt needs no person.
 _STUCK_AFTER = timedelta(seconds=30)
 
@@ -149,7 +149,7 @@ class _Checks:
 
     async def archive(self, level: int) -> list[Finding]:
         """Return the findings about the archive. The brokers of a lower level may not know the call."""
-        if level < _ARCHIVE_LEVEL:
+        if level < ARCHIVE.level:
             return []
         return list(of_archive(await self._bus.archive_status(timeout=self._timeout)))
 

@@ -18,7 +18,7 @@ from holdfast.cluster.commands import encode_audited, encode_entry, encode_op, e
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.audited import AUDIT_TOPIC
-from holdfast.cluster.state.operations import AUDIT
+from holdfast.common.feature_levels import AUDIT
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.records import encode_batch
 from holdfast.rpc.node.bridge import EngineBridge, Outcome

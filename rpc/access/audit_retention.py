@@ -12,7 +12,7 @@ from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.missed import split_trim
-from holdfast.cluster.state.operations import AUDIT
+from holdfast.common.feature_levels import AUDIT
 from holdfast.records import decode_batch
 from holdfast.storage import partitions, topics
 from holdfast.storage.batch_rows import IndexRow

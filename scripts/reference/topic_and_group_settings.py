@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.common.feature_levels import FIRST
+from holdfast.cluster.levels import FIRST
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_SETTINGS

@@ -8,11 +8,12 @@ from random import Random
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.levels import FIRST, LATEST, Feature
+from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.state import later_fields, limits
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.operations import OPERATIONS
+from holdfast.common.feature_levels import Feature
 from holdfast.errors import StorageError
 from holdfast.storage import flows, groups, partitions, schemas
 from holdfast.storage.digests import recompute_digest

@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.tallies import TALLIES
+from holdfast.common.feature_levels import TALLIES
 from holdfast.conditions.failures import Failures
 from holdfast.storage import groups
 from holdfast.storage.port import Reader

@@ -19,7 +19,7 @@ from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Semantics
 from holdfast.cluster.state.results import error_message
 from holdfast.cluster.state.retry_view import Place
-from holdfast.cluster.state.settle import TRACEBACKS
+from holdfast.common.feature_levels import TRACEBACKS
 from holdfast.errors import (
     FailedPreconditionError,
     FencedError,

@@ -6,14 +6,10 @@ from collections.abc import Iterable
 
 from holdfast.cluster.configuration import applied_configuration, short_id
 from holdfast.cluster.delivery.log.lookups import Lookups
-from holdfast.cluster.levels import Feature
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import journal, partitions
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
-
-#: Below this level a partition does not store on which side of a cut its removed batches lay.
-CUTS = Feature(4, "cuts need")
 
 #: A topic id, a partition and the next offset.
 Reached = tuple[int, int, int]

@@ -13,11 +13,7 @@ from collections.abc import Container
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
-
-#: No broker that knows this feature level leads alone.
-_PLAIN_MAJORITIES = 5
-#: Brokers that know this feature level report how far they have applied the log.
-_REPORTS_APPLIED = 4
+from holdfast.common.feature_levels import APPLIED_REPORTS, PLAIN_MAJORITIES
 
 
 class ReleasedPeers:
@@ -55,11 +51,11 @@ class ReleasedPeers:
         if not self._may_take_part or len(self._roster.voters) != 1:
             return False
         (other,) = self._roster.voters
-        return other.hello.max_level >= _REPORTS_APPLIED and other.applied_index < index
+        return other.hello.max_level >= APPLIED_REPORTS.level and other.applied_index < index
 
     @property
     def _may_take_part(self) -> bool:
-        return self._roster.configuration.level < _PLAIN_MAJORITIES
+        return self._roster.configuration.level < PLAIN_MAJORITIES.level
 
     def _pair(self, committed: int) -> list[Follower]:
         """Return the peers among the first two voters that have their data, while a third is uncommitted."""

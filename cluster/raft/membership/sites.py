@@ -13,12 +13,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from holdfast.cluster.configuration import Configuration, Member
-from holdfast.cluster.levels import Feature
 from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.state import RaftState
+from holdfast.common.feature_levels import SITES
 from holdfast.errors import FailedPreconditionError
-
-SITES = Feature(5, "a standby site needs")
 
 
 def with_site_name(core: RaftState, old: Configuration) -> Configuration | None:

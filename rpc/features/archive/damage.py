@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_level
-from holdfast.cluster.state.archive_losses import LOSSES
 from holdfast.cluster.state.archive_ops import MAX_SETTLED
+from holdfast.common.feature_levels import LOSSES
 from holdfast.rpc.features.archive.location import Location
 from holdfast.rpc.runtime.steps import StepDriver
 from holdfast.storage import archive

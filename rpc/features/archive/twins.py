@@ -11,7 +11,7 @@ from holdfast.cluster.archive import ownership
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.ports import Clock
-from holdfast.cluster.state.archive_ops import TWINS
+from holdfast.common.feature_levels import TWINS
 from holdfast.errors import HoldfastError
 from holdfast.rpc.features.archive.location import Location
 from holdfast.rpc.node.bridge import EngineBridge

@@ -15,9 +15,9 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
 from holdfast.cluster.results import Role
-from holdfast.cluster.state.missed import MISSED
 from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
+from holdfast.common.feature_levels import MISSED
 from holdfast.errors import StorageError
 from holdfast.rpc.access.audit_retention import frame_trim
 from holdfast.rpc.features.retention.clock import RetentionClock, Times

@@ -11,8 +11,8 @@ import asyncio
 from contextlib import suppress
 
 from holdfast.cluster.names import check_name
-from holdfast.cluster.state.later_fields import PARTIAL_UPDATES
 from holdfast.cluster.state.results import topic_message
+from holdfast.common.feature_levels import PARTIAL_UPDATES
 from holdfast.errors import FailedPreconditionError, OverloadedError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
