@@ -27,7 +27,7 @@ def _sweeps_unknown() -> AbstractContextManager[None]:
     stock = ArchiveCleaning.work
 
     async def work(self: ArchiveCleaning) -> float:
-        archive = self.node.archive
+        archive = self.node[Archive]
         if self.node.clock.monotonic() >= archive.cleaner.listing_at:
             for name in await archive.cleaner.find_unknown():
                 await archive.bucket().delete(name)

@@ -22,6 +22,7 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.engine import Engine
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
+from holdfast.rpc.features.archive.engine import Archive as ArchiveEngine
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
@@ -146,15 +147,15 @@ class NodeProcess:
             "sim",
             connect=partial(front.clients.channel, node.node_id, loop),
             delivery=front.delivery,
-            open_bucket=lambda url: front.cluster.bucket,
-            random_bytes=front.salts.randbytes,
         )
-        self.archive = shared.archive
+        self.services = NodeServices(
+            shared, open_bucket=lambda url: front.cluster.bucket, random_bytes=front.salts.randbytes
+        )
+        self.archive = shared[ArchiveEngine]
         self.archive.sizes = front.archive_sizes
         # Some of the store's late uploads take longer, and become unknown objects.
         self.archive.cleaner.late_upload_s = 1.0
         shared.chunks.max_bytes = front.cache_bytes
-        self.services = NodeServices(shared)
         self._front = front
         loop.call_soon(self.services.leader_jobs.start)
         front.clients.serve(SimServer(self.address, loop, self.services.handlers))

@@ -170,14 +170,13 @@ class LocalNode:
             "test",
             connect=_no_other_broker,
             delivery=broker.settings,
-            open_bucket=lambda url: broker.bucket,
         )
         # A test that has settled expects all deliveries, so no read may wait for a fetch.
         broker.store.chunks = lru_cache(maxsize=64)(broker.read_chunk)
         node.groups = _LocalGroups(broker, engine.bridge, topology)
         # A publish that is held or refused waits in real time, and must then see the backlog anew.
         node.intake.backlogs.clock = _BothTimes(clock)
-        self.services = NodeServices(node)
+        self.services = NodeServices(node, open_bucket=lambda url: broker.bucket)
         self._interval_s = settings.maintenance.interval_ms / 1000
         self._cleaned_at = clock.time()
         #: The log index at each job's last run, and the timer of its next run.

@@ -33,6 +33,7 @@ from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
 from holdfast.rpc.access.tokens import TokenBook
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Port, at_port
@@ -430,9 +431,9 @@ class Broker:
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
                     archive_problem=lambda: (
-                        node.archive.problem or node.archive.twins.problem or node.archive_read_problem
+                        node[Archive].problem or node[Archive].twins.problem or node[Archive].read_problem
                     ),
-                    archive_damaged=lambda: len(node.archive.damage.numbers),
+                    archive_damaged=lambda: len(node[Archive].damage.numbers),
                     waiting_erasures=lambda: len(node.waiting_erasures),
                     archive_cache=lambda: node.chunks.bytes,
                     spent_turns=lambda: node.pacer.spent_turns,

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+import secrets
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from typing import TypeVar, cast
 
 import grpc
 
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
+from holdfast.rpc.features.archive.bucket import Bucket, open_bucket
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.jobs import (
     ArchiveChecking,
     ArchiveCleaning,
@@ -20,6 +23,7 @@ from holdfast.rpc.features.archive.jobs import (
 from holdfast.rpc.features.archive.repair import ArchiveRepairService
 from holdfast.rpc.features.archive.service import ArchiveService
 from holdfast.rpc.features.backup.service import BackupService
+from holdfast.rpc.features.compaction.engine import Compactor
 from holdfast.rpc.features.compaction.job import Compaction
 from holdfast.rpc.features.compaction.service import CompactionService
 from holdfast.rpc.features.erasure.job import Erasing
@@ -115,12 +119,23 @@ RULES: Mapping[str, Rule | Free] = {
 class NodeServices:
     """Holds the services and jobs of one node; ``services[PublishService]`` gives one service.
 
+    Args:
+        open_bucket: opens the archive's location.
+        random_bytes: draws values that a copy of this cluster must not draw too.
+
     Attributes:
         handlers: what a server registers, one for each gRPC service.
         names: the full names of these gRPC services.
     """
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self,
+        node: Node,
+        open_bucket: Callable[[str], Bucket] = open_bucket,
+        random_bytes: Callable[[int], bytes] = secrets.token_bytes,
+    ) -> None:
+        node.add(Compactor(node))
+        node.add(Archive(node, open_bucket, random_bytes))
         self.node = node
         self._services = {kind: kind(node) for kind in SERVICES}
         self.leader_jobs = LeaderJobs(node, [kind(node) for kind in JOBS])

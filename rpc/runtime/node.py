@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import logging
-import secrets
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Protocol, TypeVar, cast
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.settings import DeliverySettings
@@ -16,14 +15,10 @@ from holdfast.cluster.results import EngineStatus
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.pacer import Pacer
 from holdfast.errors import NoLeaderError
-from holdfast.file_stores.targets import check_outside
 from holdfast.records import BatchLimits
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.access.refusals import Refusals
-from holdfast.rpc.features.archive.bucket import Bucket, open_bucket
-from holdfast.rpc.features.archive.engine import Archive
-from holdfast.rpc.features.compaction.engine import Compactor
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -37,16 +32,19 @@ from holdfast.rpc.overload.backlog import Backlogs
 from holdfast.rpc.overload.egress import Egress
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.overload.quotas import Quotas
-from holdfast.rpc.runtime.chunk_cache import ChunkCache
+from holdfast.rpc.runtime.chunk_cache import ChunkCache, Rows
 from holdfast.rpc.runtime.coordinator import Coordinator
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.runtime.intake import Intake
 from holdfast.rpc.runtime.steps import StepDriver
 from holdfast.rpc.settings import MIB, Settings
+from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
+
+_E = TypeVar("_E")
 
 
 class Engine(Protocol):
@@ -75,9 +73,10 @@ class Node:
         logged_events: where the events of groups, dead letters and refused publishes go instead.
         connect: makes channels to other brokers.
         delivery: bounds of readers and consumers; None: as the settings have them.
-        open_bucket: opens the archive's location.
-        random_bytes: draws values that a copy of this cluster must not draw too.
     """
+
+    #: Downloads an archived chunk for the cache. The archive's engine sets it.
+    load_chunk: Callable[[ChunkRow], Awaitable[Rows]]
 
     def __init__(
         self,
@@ -93,8 +92,6 @@ class Node:
         logged_events: EventSink | None = None,
         connect: ChannelFactory = insecure_channel,
         delivery: DeliverySettings | None = None,
-        open_bucket: Callable[[str], Bucket] = open_bucket,
-        random_bytes: Callable[[int], bytes] = secrets.token_bytes,
     ) -> None:
         self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
         self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
@@ -150,36 +147,22 @@ class Node:
             LoadShedder(calls, size, limits.max_wait_ms / 1000, lambda: engine.status().queue, logged),
         )
         self.steps = StepDriver(store, bridge, self.intake, clock)
-        self.compactor = Compactor(store, bridge, self.steps, clock, settings.maintenance, events)
-
-        def open_archive(url: str) -> Bucket:
-            check_outside(url, settings.data_path)
-            return open_bucket(url)
-
-        self.archive = Archive(
-            store,
-            bridge,
-            self.steps,
-            clock,
-            open_archive,
-            settings.archive.delete_after_ms,
-            events,
-            lambda: self.engine.status().peers,
-            random_bytes,
-        )
+        self._engines: dict[type, object] = {}
         self.chunks = ChunkCache(
             bridge.loop,
             store,
-            self.archive.load,
+            lambda chunk: self.load_chunk(chunk),  # noqa: PLW0108  (it is set later)
             lambda: self.catch_up(timeout),
             settings.archive.cache_mib * MIB,
         )
         store.chunks, bridge.fetching = self.chunks.rows, self.chunks.read
 
-    @property
-    def archive_read_problem(self) -> str:
-        """Return why this broker cannot read some archived records, or else an empty text."""
-        return self.chunks.problem or self.archive.damage.own_finding
+    def add(self, engine: object) -> None:
+        """Keep a feature's engine, which the feature's services and jobs get as ``node[Archive]``."""
+        self._engines[type(engine)] = engine
+
+    def __getitem__(self, kind: type[_E]) -> _E:
+        return cast(_E, self._engines[kind])
 
     async def submit(
         self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()

@@ -145,7 +145,7 @@ class StepDriver:
                 else:
                     work.stored()
                     refusals.reset(None)
-            hurries = frees_space and not self._others_write(own_entries=int(framed is not None))
+            hurries = frees_space and not self._log_is_busy(own_entries=int(framed is not None))
             await asyncio.sleep(0 if hurries else rest_s)
 
     def _plan(self, work: Work) -> bytes | None:
@@ -157,7 +157,7 @@ class StepDriver:
             await self._bridge.wait_applied(done.index, STEP_TIMEOUT_S)
         return unwrap(done)[0]
 
-    def _others_write(self, own_entries: int) -> bool:
+    def _log_is_busy(self, own_entries: int) -> bool:
         now, index = self._clock.monotonic(), self._bridge.progress.applied_index
         if index > self._seen_index + own_entries:
             self._busy_until = now + _BUSY_S

@@ -5,6 +5,7 @@ import pytest
 import holdfast
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StorageError, UnknownTopicError
 from holdfast.operations.checkup import check_up
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.telemetry import gauges
 from holdfast.rpc.telemetry.source import GaugeSource
 from holdfast.testing import TestBus
@@ -13,7 +14,7 @@ from holdfast.testing import TestBus
 @pytest.fixture
 async def bucket(test, client):
     """Give 20 records that are not old enough yet; each will be a chunk."""
-    archive = test._node.services.node.archive
+    archive = test._node.services.node[Archive]
     archive.sizes = archive.sizes._replace(chunk_batches=1)
     await client.set_archive("/archive")
     await client.create_topic("t", partitions=2, archive_after_ms="10m")

@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.log import cuts
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.records import partition_for
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.erasure.job import Erasing
 from holdfast.rpc.features.routes.job import Routing
 from holdfast.rpc.runtime.chunk_cache import MIN_CHUNKS, SWEEP_S, ChunkCache
@@ -53,7 +54,7 @@ async def publish(system, topic, width, each):
 
 
 async def evict(system):
-    system.node.archive.sizes = Sizes(chunk_batches=CHUNK)
+    system.node[Archive].sizes = Sizes(chunk_batches=CHUNK)
     await system.archive("cold")
     system.bucket.requests.clear()
     assert chunks(system)
@@ -531,7 +532,7 @@ async def test_an_object_is_replaced_under_a_reader_redpanda_15422(system):
     places = await fill(system)
     node, topic_id = system.node, chunks(system)[0].topic_id
     # This cache stands for that of a follower, whose fetches the erase does not share.
-    cache = ChunkCache(node.bridge.loop, node.store, node.archive.load, lambda: node.catch_up(1), 1 << 20)
+    cache = ChunkCache(node.bridge.loop, node.store, node[Archive].load, lambda: node.catch_up(1), 1 << 20)
 
     def is_removed():
         with node.store.read() as reader:

@@ -8,6 +8,7 @@ import holdfast
 from holdfast.cluster.archive.ownership import MARKER
 from holdfast.errors import FailedPreconditionError, StorageError
 from holdfast.operations.checkup import check_up
+from holdfast.rpc.features.archive.engine import Archive
 
 KEPT = [0, 1, 2, 3, 8, 9, 10, 11]
 
@@ -23,7 +24,7 @@ class Archived:
 @pytest.fixture
 async def store(test, client):
     node = test._node.services.node
-    node.archive.sizes = node.archive.sizes._replace(chunk_batches=2)
+    node[Archive].sizes = node[Archive].sizes._replace(chunk_batches=2)
     await client.set_archive("/archive")
     await client.create_topic("t", partitions=1, archive_after_ms="1m")
     cuts = []

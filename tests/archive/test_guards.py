@@ -10,6 +10,7 @@ from holdfast.cluster.archive.ownership import TRACES, trace_name
 from holdfast.cluster.configuration import Configuration, Parent
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError, NoLeaderError, UnavailableError
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive, chunks
 from holdfast.v1 import log_pb2
 
@@ -22,7 +23,7 @@ OLD_TRACE, OLD_OBJECT = trace_name(b"\xab", b"saltsalt"), "ab/1/000000000001.chu
 def real(request):
     """Give a cluster with one object, whose next regular look for twins is a minute away."""
     cluster = archiving(getattr(request, "param", LATEST))
-    cluster.leader.archive.twins.interval_s = 60.0
+    cluster.leader[Archive].twins.interval_s = 60.0
     cluster.sim.run_for(3)
     yield cluster
     cluster.front.close()
@@ -31,8 +32,8 @@ def real(request):
 
 def pretend(cluster, **changes):
     """Make the archive's code see a configuration as a promotion or a recovery leaves it."""
-    stock = cluster.leader.archive.standing
-    cluster.leader.archive.standing = lambda: (replace(stock()[0], **changes), stock()[1])
+    stock = cluster.leader[Archive].standing
+    cluster.leader[Archive].standing = lambda: (replace(stock()[0], **changes), stock()[1])
 
 
 def traces(cluster):
@@ -78,9 +79,9 @@ def test_a_parent_passes_on_its_objects_and_its_take_over_only_once_it_is_fenced
 
 def test_a_recovered_copy_changes_no_object_and_no_trace(real, monkeypatch):
     pretend(real, history=b"new")
-    recovered, before = real.leader.archive.standing()[0], dict(real.bucket.objects)
+    recovered, before = real.leader[Archive].standing()[0], dict(real.bucket.objects)
     monkeypatch.setattr("holdfast.rpc.features.archive.cleaning.applied_configuration", lambda _: recovered)
-    real.at_leader(real.leader.archive.twins.leave_trace("copy"))
+    real.at_leader(real.leader[Archive].twins.leave_trace("copy"))
     real.publish([b"copy"])
     real.sim.run_for(3)
     real.limit(retention_ms=1)
@@ -90,7 +91,7 @@ def test_a_recovered_copy_changes_no_object_and_no_trace(real, monkeypatch):
 
 def test_a_deposed_leader_judges_neither_objects_nor_traces(real, monkeypatch):
     monkeypatch.setattr(type(real.leader.bridge), "barrier", AsyncMock(side_effect=NoLeaderError("deposed")))
-    for judge in (real.leader.archive.cleaner.find_unknown, real.leader.archive.twins.look):
+    for judge in (real.leader[Archive].cleaner.find_unknown, real.leader[Archive].twins.look):
         with pytest.raises(NoLeaderError):
             real.at_leader(judge())
 
@@ -105,7 +106,7 @@ def test_the_store_keeps_a_trace_while_writes_fail(real):
     real.bucket.write = AsyncMock(side_effect=UnavailableError("403"))
     for _ in range(3):
         with pytest.raises(UnavailableError):
-            real.at_leader(real.leader.archive.twins.leave_trace("real"))
+            real.at_leader(real.leader[Archive].twins.leave_trace("real"))
     assert traces(real)
 
 
@@ -136,7 +137,7 @@ def test_a_failed_upload_leaves_no_file(real, suffix):
         # Without a salt, the leader deletes only what the store has confirmed.
         real.bucket.objects[name] = data[::-1]
 
-    real.bucket.write, real.leader.archive.cleaner.late_upload_s = write, 8.0
+    real.bucket.write, real.leader[Archive].cleaner.late_upload_s = write, 8.0
     real.publish([b"more"])
     real.sim.run_for(15)
     assert (real.local(), len(real.objects())) == (0, 2)
@@ -145,7 +146,7 @@ def test_a_failed_upload_leaves_no_file(real, suffix):
 def test_chunks_that_were_erased_since_their_download_are_not_uploaded_again(real):
     real.client(lambda bus: bus.publish("t", b"secret", "ada"))
     real.archived()
-    store = real.leader.archive
+    store = real.leader[Archive]
     *_, chunk = store.query(lambda r: list(archive.scan_chunks(r)))
     packed = chunks.Packed(chunk, real.at_leader(store.download(chunk)))
     real.client(lambda bus: bus.erase("t", "ada"))
@@ -163,4 +164,4 @@ def test_an_erase_names_an_unknown_object_in_the_folder_of_its_topic(real):
 
 def test_a_cluster_knows_its_own_traces_after_its_location_is_set_again(real):
     real.set()
-    assert real.at_leader(real.leader.archive.twins.is_alone(5))
+    assert real.at_leader(real.leader[Archive].twins.is_alone(5))

@@ -12,6 +12,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError
 from holdfast.records import decode_batch
 from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.process.malloc import MMAP_BYTES
 from holdfast.storage import archive, journal, partitions
 from holdfast.storage.port import Table
@@ -35,7 +36,7 @@ class Cluster(Stage):
         self.bucket = bucket
         self.places = {"/archive": self.bucket}
         for name, process in self.front.processes.items():
-            own = process.services.node.archive
+            own = process.services.node[Archive]
             own._open_bucket = lambda url, name=name: self.places.get(name) or self.places[url]
             own.cleaner._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
             own.cleaner.late_upload_s = 2.0
@@ -51,7 +52,7 @@ class Cluster(Stage):
         return self.run(work, self.front.processes[self.sim.elect().node_id])
 
     def set(self, url="/archive"):
-        self.at_leader(self.leader.submit(self.at_leader(self.leader.archive.prepare(url)), 5, None))
+        self.at_leader(self.leader.submit(self.at_leader(self.leader[Archive].prepare(url)), 5, None))
         self.sim.run_for(0.1)  # The leader leaves its first trace.
 
     def limit(self, **limits):
@@ -76,7 +77,7 @@ class Cluster(Stage):
         return max(node.store.writer().count(Table.INDEX) for node in self.sim.running)
 
     def wait(self, condition):
-        assert self.sim.run_until(condition, 30), self.leader.archive.problem
+        assert self.sim.run_until(condition, 30), self.leader[Archive].problem
 
     def archived(self):
         """Wait until nothing is local, and return the values in the archive."""
@@ -122,12 +123,12 @@ def test_nothing_is_evicted_without_an_intact_upload_pulsar_22839(cluster, fault
     cluster.limit(archive_after_ms=1)
     cluster.sim.run_for(3)
     assert cluster.local() == len(VALUES)
-    assert ("down" if fault == "down" else "intact") in cluster.leader.archive.problem
+    assert ("down" if fault == "down" else "intact") in cluster.leader[Archive].problem
     assert archive.next_number(cluster.leader.store.writer()) < 10, "the job pauses after a failure"
     del cluster.bucket.write
     cluster.bucket.down = False
     assert cluster.archived() == VALUES
-    cluster.wait(lambda: len(cluster.objects()) == 1 and not cluster.leader.archive.problem)
+    cluster.wait(lambda: len(cluster.objects()) == 1 and not cluster.leader[Archive].problem)
 
 
 @pytest.mark.parametrize("refused", [True, False], ids=["wrong credentials", "unshared directory"])
@@ -138,7 +139,7 @@ def test_a_half_configured_archive_evicts_nothing_redpanda_14479_29674(cluster, 
     cluster.begin()
     cluster.sim.run_for(3)
     assert (cluster.local(), cluster.objects()) == (len(VALUES), [])
-    assert f"until broker {name} can read" in cluster.leader.archive.problem
+    assert f"until broker {name} can read" in cluster.leader[Archive].problem
     own.down, own.objects = False, cluster.bucket.objects
     assert cluster.archived() == VALUES
 
@@ -148,11 +149,16 @@ def test_a_broker_that_fails_later_is_reported_and_holds_nothing_up(cluster):
     cluster.archived()
     name, leader = cluster.sim.followers()[0].node_id, cluster.leader
     cluster.sim.crash(name)
-    check = {"node_id": name, "url": "/archive", "marker": leader.archive.location().marker, "problem": "403"}
+    check = {
+        "node_id": name,
+        "url": "/archive",
+        "marker": leader[Archive].location().marker,
+        "problem": "403",
+    }
     cluster.at_leader(leader.submit(log_pb2.Op(check_archive=check), 5, None))
     cluster.publish()
     assert cluster.archived() == 2 * VALUES
-    assert unconfirmed(leader.topology.configuration, leader.archive.location(), False) == {name: "403"}
+    assert unconfirmed(leader.topology.configuration, leader[Archive].location(), False) == {name: "403"}
 
 
 @pytest.mark.parametrize("by", ["retention", "deletion"])
@@ -175,10 +181,10 @@ def test_objects_stay_until_every_member_knows_that_they_are_dead(cluster):
     name, before = cluster.sim.followers()[0].node_id, dict(cluster.bucket.objects)
     cluster.sim.crash(name)
     cluster.limit(retention_ms=1)
-    cluster.wait(lambda: f"broker {name} is behind" in cluster.leader.archive.problem)
+    cluster.wait(lambda: f"broker {name} is behind" in cluster.leader[Archive].problem)
     assert cluster.bucket.objects == before
     cluster.sim.start(name)
-    cluster.wait(lambda: not cluster.objects() and not cluster.leader.archive.problem)
+    cluster.wait(lambda: not cluster.objects() and not cluster.leader[Archive].problem)
 
 
 def test_a_new_leader_goes_on_and_only_reports_a_very_late_upload(cluster):
@@ -198,7 +204,7 @@ def test_a_new_leader_goes_on_and_only_reports_a_very_late_upload(cluster):
     assert cluster.archived() == VALUES
     cluster.sim.start(deposed)
     cluster.sim.run_for(5)
-    assert cluster.leader.archive.cleaner.listing_at <= cluster.leader.clock.monotonic() + 600
+    assert cluster.leader[Archive].cleaner.listing_at <= cluster.leader.clock.monotonic() + 600
     foreign = {"ab/1/000000000009.chunks": b"", f"{min(late)}.txt": b""}
     kept = cluster.bucket.objects | foreign
     cluster.bucket.objects |= late | foreign
@@ -240,7 +246,7 @@ def test_the_cleaning_rests_while_many_dead_objects_wait(cluster, monkeypatch):
     cluster.set()
     rows = [archive.ObjectRow(n, 1, b"", cluster.leader.bridge.stamp_us(), False, 1) for n in range(10_000)]
     scan = Mock(return_value=(0, rows))
-    cluster.leader.archive.cleaner._delete_after_us = 60_000_000
+    cluster.leader[Archive].cleaner._delete_after_us = 60_000_000
     monkeypatch.setattr("holdfast.rpc.features.archive.cleaning._dead_objects", scan)
     cluster.sim.run_for(15)
     assert scan.call_count == 2
@@ -287,7 +293,7 @@ def test_a_second_cluster_is_refused_the_location_litestream_454(cluster):
 
 
 def test_the_late_marker_of_an_earlier_attempt_does_not_stop_the_archive(cluster):
-    cluster.at_leader(cluster.leader.archive.prepare("/archive"))
+    cluster.at_leader(cluster.leader[Archive].prepare("/archive"))
     late = cluster.bucket.objects.pop(MARKER)
     cluster.begin()
     assert cluster.bucket.objects[MARKER] != late

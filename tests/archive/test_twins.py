@@ -13,6 +13,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
 from holdfast.operations.archive import of_archive
 from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive
 
 from .test_jobs import VALUES, Cluster
@@ -165,9 +166,9 @@ def test_a_copy_that_mounts_the_archive_at_another_path_still_finds_the_original
 @pytest.mark.parametrize(("traces", "runs"), [(2, False), (8, True)])
 def test_a_parent_that_was_declared_gone_is_a_twin_if_it_keeps_leaving_traces(keep, traces, runs):
     child = keep(archiving())
-    stock, parents = child.leader.archive.standing, (Mock(Parent, history=b"old"),)
-    child.leader.archive.standing = lambda: (replace(stock()[0], parents=parents), stock()[1])
-    child.leader.archive.cleaner._delete_after_us = 0
+    stock, parents = child.leader[Archive].standing, (Mock(Parent, history=b"old"),)
+    child.leader[Archive].standing = lambda: (replace(stock()[0], parents=parents), stock()[1])
+    child.leader[Archive].cleaner._delete_after_us = 0
     child.limit(retention_ms=1)
     for number in range(traces):
         child.bucket.objects[trace_name(b"old", bytes([number]) * 8)] = b""
@@ -184,7 +185,7 @@ def test_a_new_leader_knows_the_twin_and_the_traces_of_its_predecessor(keep):
     real.sim.crash(real.sim.leader().node_id)
     real.sim.elect()
     real.sim.run_for(1)
-    assert real.leader.archive.twins.found == [trace]
+    assert real.leader[Archive].twins.found == [trace]
 
 
 @pytest.mark.parametrize("refused", ["write", "delete"])
@@ -198,11 +199,11 @@ def test_neither_a_long_fault_nor_a_slow_move_looks_like_a_twin(keep, monkeypatc
     moved = real.places["/moved"] = MemoryBucket()
     moved.objects, real.bucket.before = dict(real.bucket.objects), before
     real.sim.run_for(8)
-    assert (real.knows_twin(), real.leader.archive.problem) == (False, "403")
+    assert (real.knows_twin(), real.leader[Archive].problem) == (False, "403")
     del real.bucket.before
     real.sim.run_for(6)
     assert sum(name.startswith(TRACES) for name in real.bucket.objects) <= 2
-    assert len(real.leader.archive.query(archive.read_location).traces) == 3
+    assert len(real.leader[Archive].query(archive.read_location).traces) == 3
     real.client(lambda bus: bus.set_archive("/moved"))
     real.sim.run_for(2)
     assert not real.knows_twin()

@@ -19,6 +19,7 @@ from holdfast.chaos.sim.world import World
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.effects import Effects
 from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.jobs import ArchiveChecking, Archiving
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
@@ -105,7 +106,7 @@ class System:
 
     async def archive(self, *topics):
         """Move all records of some topics to the archive."""
-        await self.node.submit(await self.node.archive.prepare("/archive"), 5, None)
+        await self.node.submit(await self.node[Archive].prepare("/archive"), 5, None)
         await self.run_job(ArchiveChecking)
         for topic in topics:
             await self.bus.change_topic(topic, archive_after_ms=1)
@@ -150,9 +151,8 @@ class System:
             engine,
             log.times,
             "test",
-            open_bucket=lambda _: self.bucket,
         )
-        self._services = NodeServices(self.node)
+        self._services = NodeServices(self.node, open_bucket=lambda _: self.bucket)
         self._handlers[:] = self._services.handlers
 
 

@@ -17,6 +17,7 @@ from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.checkup import check_up
 from holdfast.operations.sites import of_sites, site_lines
 from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.engine import Archive
 from tests.support.sim_stage import OPTIONS
 
 
@@ -132,7 +133,7 @@ def test_the_status_names_the_promotion_when_only_standbys_answer(front):
 def test_a_standby_that_cannot_read_the_archive_is_refused(front):
     for process in front.processes.values():
         bucket = MemoryBucket()
-        process.services.node.archive._open_bucket = lambda url, bucket=bucket: bucket
+        process.services.node[Archive]._open_bucket = lambda url, bucket=bucket: bucket
     call(front, lambda bus: bus.set_archive("/not-shared"))
     refuses(front, "west", "n2 cannot read the archive")
 

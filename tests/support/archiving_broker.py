@@ -7,6 +7,7 @@ import zstandard
 
 import holdfast
 from holdfast.cluster.archive.planning import Sizes
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.jobs import ArchiveChecking, Archiving
 from holdfast.rpc.process import node_services
 from holdfast.rpc.process.broker import Broker
@@ -20,7 +21,7 @@ KEY, SECRET = b"ada-lovelace", b"12 St James's Square"
 class Site:
     def __init__(self, broker, bus):
         self.broker, self.bus, self.node = broker, bus, broker._services.node
-        self.node.archive.sizes = Sizes(chunk_batches=2)
+        self.node[Archive].sizes = Sizes(chunk_batches=2)
 
     async def set_archive(self, folder, take_over=False):
         await self.bus.set_archive(folder, take_over=take_over, wait=0)

@@ -10,22 +10,19 @@ from contextlib import asynccontextmanager, suppress
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.ports import Clock, EventSink
-from holdfast.cluster.results import PeerStatus
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, store_op
 from holdfast.errors import FailedPreconditionError, UnavailableError
+from holdfast.file_stores.targets import check_outside
 from holdfast.rpc.features.archive.bucket import Bucket, MissingObjectError
 from holdfast.rpc.features.archive.cleaning import Cleaner
 from holdfast.rpc.features.archive.damage import Damage
 from holdfast.rpc.features.archive.location import Location
 from holdfast.rpc.features.archive.twins import Twins
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.runtime.steps import StepDriver
+from holdfast.rpc.runtime.node import Node
 from holdfast.storage import archive, chunks, topics
 from holdfast.storage.archive import ObjectRow
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
-from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 
 #: The name of the job that uploads, and so its key in ``Archive.problems``.
@@ -44,22 +41,29 @@ class Archive(Location):
     """
 
     def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        steps: StepDriver,
-        clock: Clock,
-        open_bucket: Callable[[str], Bucket],
-        delete_after_ms: int,
-        emit: EventSink | None,
-        peers: Callable[[], Sequence[PeerStatus]],
-        random_bytes: Callable[[int], bytes],
+        self, node: Node, open_bucket: Callable[[str], Bucket], random_bytes: Callable[[int], bytes]
     ) -> None:
-        super().__init__(store, bridge, clock, open_bucket, emit)
-        self._steps = steps
+        def open_outside(url: str) -> Bucket:
+            check_outside(url, node.settings.data_path)
+            return open_bucket(url)
+
+        bridge, steps, clock = node.bridge, node.steps, node.clock
+        delete_after_ms = node.settings.archive.delete_after_ms
+        super().__init__(node.store, bridge, clock, open_outside, node.events)
+        self._steps, self._node = steps, node
+        node.load_chunk = self.load
         self.twins = Twins(self, bridge, steps, clock, delete_after_ms, random_bytes)
         self.damage = Damage(self, steps)
-        self.cleaner = Cleaner(self, self.twins, self.damage, bridge, steps, clock, delete_after_ms, peers)
+        self.cleaner = Cleaner(
+            self,
+            self.twins,
+            self.damage,
+            bridge,
+            steps,
+            clock,
+            delete_after_ms,
+            lambda: node.engine.status().peers,
+        )
         self.sizes = Sizes()
         self.problems: dict[str, str] = {}
         self.failed_reads = 0
@@ -68,6 +72,11 @@ class Archive(Location):
     def problem(self) -> str:
         """Return why the leader cannot upload or delete at present, or else an empty text."""
         return "; ".join(sorted(set(self.problems.values())))
+
+    @property
+    def read_problem(self) -> str:
+        """Return why this broker cannot read some archived records, or else an empty text."""
+        return self._node.chunks.problem or self.damage.own_finding
 
     async def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         """Return an object or a range of it.

@@ -14,7 +14,7 @@ from holdfast.cluster.archive.planning import ObjectDraft, is_worth_an_object, w
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, MAX_TEXT, expect_location, store_op
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError, UnknownTopicError
-from holdfast.rpc.features.archive.engine import UPLOADS
+from holdfast.rpc.features.archive.engine import UPLOADS, Archive
 from holdfast.rpc.runtime.leader_jobs import Job
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S, Pace, Refusals
@@ -57,15 +57,15 @@ class ArchiveChecking(Job):
         self._failed_reads = 0
 
     async def run_once(self) -> float:
-        node, location = self.node, self.node.archive.location()
+        node, location = self.node, self.node[Archive].location()
         if location is None or node.settings.node_id not in node.topology.configuration:
             return math.inf
         check = log_pb2.ArchiveCheck(node_id=node.settings.node_id, url=location.url, marker=location.marker)
-        if self._failed_reads != node.archive.failed_reads:
-            self._failed_reads, self._due = node.archive.failed_reads, -math.inf
+        if self._failed_reads != node[Archive].failed_reads:
+            self._failed_reads, self._due = node[Archive].failed_reads, -math.inf
         if check != self._last or node.clock.monotonic() >= self._due:
             try:
-                await node.archive.check_marker()
+                await node[Archive].check_marker()
             except UnavailableError as error:
                 check.problem = error.message[:MAX_TEXT]
                 if not self._last.problem:
@@ -86,10 +86,10 @@ class DamageReporting(Job):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        node.archive.damage.on_found = self.wake
+        node[Archive].damage.on_found = self.wake
 
     async def run_once(self) -> float:
-        await self.node.archive.damage.report()
+        await self.node[Archive].damage.report()
         return math.inf
 
 
@@ -101,7 +101,7 @@ class _ArchiveJob(Job):
         raise NotImplementedError
 
     async def run_once(self) -> float:
-        archive = self.node.archive
+        archive = self.node[Archive]
         try:
             pause = math.inf if archive.location() is None else await self.work()
         except HoldfastError as error:
@@ -111,7 +111,7 @@ class _ArchiveJob(Job):
         return pause
 
     def follow(self) -> None:
-        self.node.archive.problems.pop(self.name, None)
+        self.node[Archive].problems.pop(self.name, None)
 
 
 class ArchiveTracing(_ArchiveJob):
@@ -121,7 +121,7 @@ class ArchiveTracing(_ArchiveJob):
     _due = -math.inf
 
     async def work(self) -> float:
-        node, twins, now = self.node, self.node.archive.twins, self.node.clock.monotonic()
+        node, twins, now = self.node, self.node[Archive].twins, self.node.clock.monotonic()
         if now >= self._due:
             own = node.topology.own
             await twins.leave_trace(f"left by broker {own.node_id} at {own.client}")
@@ -132,7 +132,7 @@ class ArchiveTracing(_ArchiveJob):
 
     def follow(self) -> None:
         super().follow()
-        self._due, self.node.archive.twins.found = -math.inf, []
+        self._due, self.node[Archive].twins.found = -math.inf, []
 
 
 class ArchiveCleaning(_ArchiveJob):
@@ -142,7 +142,7 @@ class ArchiveCleaning(_ArchiveJob):
     periodic = True
 
     async def work(self) -> float:
-        archive = self.node.archive
+        archive = self.node[Archive]
         if rest_s := archive.cleaner.dead_objects // _DEAD_ROWS_PER_S:
             await asyncio.sleep(rest_s)
         await archive.cleaner.collect()
@@ -169,7 +169,7 @@ class Archiving(_ArchiveJob):
             if failed:
                 self.wake()
                 break
-            self.node.archive.problems.pop(self.name, None)
+            self.node[Archive].problems.pop(self.name, None)
         if failed:
             # Each attempt may pack and upload a whole object, so a quick retry would slow down publishes.
             error = next(iter(failed.values()))
@@ -188,14 +188,14 @@ class Archiving(_ArchiveJob):
                     uploaded = True
             except HoldfastError as error:
                 failed[topic.id] = error
-                self.node.archive.problems[self.name] = error.message
+                self.node[Archive].problems[self.name] = error.message
         return uploaded
 
     async def _is_due(self, topic: TopicRow) -> bool:
         node, now_us = self.node, self.node.bridge.stamp_us()
         found = await self._search(lambda r: waiting(r, topic, now_us))
         return bool(found.records) and (
-            is_worth_an_object(found, topic, now_us, node.archive.sizes) or not node.engine.status().has_room
+            is_worth_an_object(found, topic, now_us, node[Archive].sizes) or not node.engine.status().has_room
         )
 
     async def _check_brokers(self) -> None:
@@ -208,10 +208,10 @@ class Archiving(_ArchiveJob):
     async def _archive(self, topic: TopicRow) -> None:
         node, began, size = self.node, self.node.clock.monotonic(), 0
         try:
-            async with node.archive.new_object(topic.id) as holder:
+            async with node[Archive].new_object(topic.id) as holder:
                 if packed := await self._pack(topic):
                     size = sum(len(each.data) for each in packed)
-                    await self._evict(topic, await node.archive.upload(holder, packed), size)
+                    await self._evict(topic, await node[Archive].upload(holder, packed), size)
         except (FailedPreconditionError, UnknownTopicError) as error:
             # Retention, an erasure or a change of the topic came first, so the next round plans again.
             if problem := self._refusals.add(topic.id, error):
@@ -223,7 +223,7 @@ class Archiving(_ArchiveJob):
 
     async def _pack(self, topic: TopicRow) -> list[chunks.Packed]:
         now_us, packed = self.node.bridge.stamp_us(), []
-        draft = await self._search(lambda r: ObjectDraft(r, topic, now_us, self.node.archive.sizes))
+        draft = await self._search(lambda r: ObjectDraft(r, topic, now_us, self.node[Archive].sizes))
         while rows := await self._read(draft.next_chunk):
             packed.append(await asyncio.to_thread(chunks.pack, rows))
         # A replay then reads the object's file forwards, which suits the read-ahead of a file system.
@@ -239,12 +239,12 @@ class Archiving(_ArchiveJob):
             await asyncio.sleep(_PACE.rest_after(node.clock.monotonic() - began))
 
     async def _read(self, read: Callable[[Reader], _T]) -> _T:
-        return await self.node.bridge.read_repaired(lambda: self.node.archive.query(read), STEP_TIMEOUT_S)
+        return await self.node.bridge.read_repaired(lambda: self.node[Archive].query(read), STEP_TIMEOUT_S)
 
     async def _search(self, read: Callable[[Reader], _T]) -> _T:
         """Read like ``_read``, but in a thread, because a search of many partitions would delay clients."""
         try:
-            return await self.node.archive.scan(read)
+            return await self.node[Archive].scan(read)
         except DamagedRowError:
             return await self._read(read)
 

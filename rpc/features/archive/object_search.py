@@ -13,6 +13,7 @@ from holdfast.cluster.erasure.object_order import ObjectOrder
 from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.state.archive_ops import store_op
 from holdfast.errors import FailedPreconditionError
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.purging import download_together
 from holdfast.rpc.runtime.chunk_cache import FETCH_TIMEOUT_S
 from holdfast.rpc.runtime.node import Node
@@ -35,7 +36,7 @@ class ObjectSearch:
     async def advance(self, term: int) -> bool:
         """Search the next few objects, and tell whether there were any. It can be repeated after an error."""
         node = self._node
-        if node.archive.location() is None or not (objects := await node.archive.scan(self.order.upcoming)):
+        if node[Archive].location() is None or not (objects := await node[Archive].scan(self.order.upcoming)):
             return False
         async with asyncio.timeout(FETCH_TIMEOUT_S):
             downloads = (download_together(node, each) for each in objects)
@@ -52,16 +53,16 @@ class ObjectSearch:
     async def _erase_from(self, content: list[Packed], term: int) -> None:
         """Store a step that leaves the cursor alone, and replaces the object if it has bytes that must go."""
         node, old = self._node, [each.chunk for each in content]
-        search = node.archive.query(lambda r: Search.of_stored(r, self._number))
+        search = node[Archive].query(lambda r: Search.of_stored(r, self._number))
         for each in content:
             await self._search_chunk(search, each)
-        holder = node.archive.query(lambda r: archive.read_object(r, old[0].object_number))
+        holder = node[Archive].query(lambda r: archive.read_object(r, old[0].object_number))
         if search.chunks or (holder is not None and holder.has_waste):
             changed = dict(
                 zip(search.chunks.replaced, await asyncio.to_thread(search.chunks.pack), strict=True)
             )
-            async with node.archive.new_object(old[0].topic_id) as target:
-                new = await node.archive.upload(target, [changed.get(each.chunk, each) for each in content])
+            async with node[Archive].new_object(old[0].topic_id) as target:
+                new = await node[Archive].upload(target, [changed.get(each.chunk, each) for each in content])
                 search.step.swap.CopyFrom(store_op(new, sum(chunk.length for chunk in new), old))
                 await node.steps.commit(search.encode(node.clock.wall_us()), term)
         else:

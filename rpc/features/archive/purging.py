@@ -17,6 +17,7 @@ from holdfast.cluster.archive.ownership import topic_of
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.errors import UnavailableError
 from holdfast.rpc.features.archive.bucket import MissingObjectError
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.probing import KEEPS_VERSIONS
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import archive, chunks, topics
@@ -68,8 +69,8 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
         FailedPreconditionError: a chunk has changed meanwhile; call this function again.
         DamagedChunkError: a chunk that has to be moved is missing or damaged.
     """
-    topic_ids = {*covered, *await node.archive.scan(_deleted_topics)}
-    if is_archived := node.archive.query(lambda r: _uses_archive(r, topic_ids)):
+    topic_ids = {*covered, *await node[Archive].scan(_deleted_topics)}
+    if is_archived := node[Archive].query(lambda r: _uses_archive(r, topic_ids)):
         await _purge_known(node, topic_ids, clean_from)
         unknown = await _unknown_objects(node, topic_ids)
     else:
@@ -77,7 +78,7 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
         try:
             async with asyncio.timeout(_LISTING_S):
                 unknown = [
-                    it for it in await node.archive.cleaner.find_unknown() if topic_of(it) in topic_ids
+                    it for it in await node[Archive].cleaner.find_unknown() if topic_of(it) in topic_ids
                 ]
         except (UnavailableError, TimeoutError):
             return "the archive could not be checked for unknown objects; run `holdfast archive unknown`"
@@ -86,15 +87,15 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
             unknown,
             "This cluster does not know them. To remove them, run `holdfast archive unknown --delete`",
         )
-    return KEEPS_VERSIONS if is_archived and node.archive.bucket().keeps_versions else ""
+    return KEEPS_VERSIONS if is_archived and node[Archive].bucket().keeps_versions else ""
 
 
 async def _purge_known(node: Node, topic_ids: Collection[int], clean_from: int) -> None:
     # This waits for a running upload, which may have read its batches before the erasure changed them.
     await _collect(node, topic_ids)
-    wasteful = await node.archive.scan(lambda r: _objects_with_waste(r, topic_ids))
+    wasteful = await node[Archive].scan(lambda r: _objects_with_waste(r, topic_ids))
     for topic_id in sorted({each.topic_id for each in wasteful.values() if each.used}):
-        for places in await node.archive.scan(partial(_places_by_object, topic_id, wasteful)):
+        for places in await node[Archive].scan(partial(_places_by_object, topic_id, wasteful)):
             await _move(node, topic_id, places)
     arriving = await _collect(node, topic_ids)
     with node.store.read() as reader:
@@ -104,7 +105,7 @@ async def _purge_known(node: Node, topic_ids: Collection[int], clean_from: int) 
     if any(each.number in arriving and each.number < clean_from for each in left):
         raise UnavailableError(
             "an interrupted upload with these records may still reach the archive; the leader deletes it "
-            f"within {node.archive.cleaner.late_upload_s:.0f} seconds"
+            f"within {node[Archive].cleaner.late_upload_s:.0f} seconds"
         )
     if kept := [each.name for each in left if each.number not in arriving]:
         raise _remaining(
@@ -118,9 +119,9 @@ async def _purge_known(node: Node, topic_ids: Collection[int], clean_from: int) 
 async def _collect(node: Node, topic_ids: Collection[int]) -> set[int]:
     """Delete the dead objects of these topics, and name those that stay if that fails."""
     try:
-        return await node.archive.cleaner.collect(at_once=topic_ids)
+        return await node[Archive].cleaner.collect(at_once=topic_ids)
     except UnavailableError as error:
-        wasteful = await node.archive.scan(lambda r: _objects_with_waste(r, topic_ids))
+        wasteful = await node[Archive].scan(lambda r: _objects_with_waste(r, topic_ids))
         if left := [each.name for each in wasteful.values()]:
             raise _remaining(left, f"They stay because {error.message}", error.retry_after_ms) from error
         raise
@@ -128,7 +129,7 @@ async def _collect(node: Node, topic_ids: Collection[int]) -> set[int]:
 
 async def _unknown_objects(node: Node, topic_ids: Collection[int]) -> list[str]:
     """List the unknown objects that may hold these topics. Another history may give a topic another id."""
-    names = await node.archive.cleaner.find_unknown()
+    names = await node[Archive].cleaner.find_unknown()
     with node.store.read() as reader:
         own = archive.folder_of(applied_configuration(reader).history)
         harmless = {f"{own}/{topic.id}" for topic in topics.scan(reader) if topic.id not in topic_ids}
@@ -164,16 +165,16 @@ async def _move(node: Node, topic_id: int, places: list[_Place]) -> None:
     with node.store.read() as reader:
         old = [chunk for place in places if (chunk := archive.chunk_at(reader, topic_id, *place))]
     if old:
-        await node.archive.relocate(await download_together(node, old))
+        await node[Archive].relocate(await download_together(node, old))
         node.purged_objects += 1
 
 
 async def download_together(node: Node, rows: Sequence[ChunkRow]) -> list[Packed]:
     """Download chunks of one object in one request. The errors are those of ``Archive.download``."""
-    if holder := node.archive.query(lambda r: archive.read_object(r, rows[0].object_number)):
+    if holder := node[Archive].query(lambda r: archive.read_object(r, rows[0].object_number)):
         start, end = min(row.position for row in rows), max(row.position + row.length for row in rows)
         with suppress(MissingObjectError, DamagedChunkError):
-            data = await node.archive.read(holder.name, start, end - start)
+            data = await node[Archive].read(holder.name, start, end - start)
             found = [
                 Packed(row, data[row.position - start : row.position - start + row.length]) for row in rows
             ]
@@ -181,4 +182,4 @@ async def download_together(node: Node, rows: Sequence[ChunkRow]) -> list[Packed
                 chunks.check(*each)
             return found
     # A single download names the damage, and reports it to the status.
-    return [Packed(row, await node.archive.download(row)) for row in rows]
+    return [Packed(row, await node[Archive].download(row)) for row in rows]

@@ -14,6 +14,7 @@ from holdfast.cluster.state.archive_ops import MAX_BATCHES
 from holdfast.errors import FailedPreconditionError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import administer, on_topic
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.location import LOCATION_LOST, MarkerMissingError
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.node import Node
@@ -32,7 +33,7 @@ class ArchiveRepairService(Service):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        self._archive = node.archive
+        self._archive = node[Archive]
         # Records must not be given up while their object is being put back.
         self._turn = asyncio.Lock()
 

@@ -12,7 +12,7 @@ from holdfast.errors import UnavailableError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import ADMINISTER, Need
 from holdfast.rpc.access.rules import Free, administer, on_topic
-from holdfast.rpc.features.archive.engine import UPLOADS
+from holdfast.rpc.features.archive.engine import UPLOADS, Archive
 from holdfast.rpc.features.archive.location import LOCATION_LOST, MarkerMissingError
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.node import Node
@@ -57,19 +57,19 @@ class ArchiveService(Service):
         await node.level.require(log_pb2.Op(set_archive=log_pb2.SetArchiveOp()))
         # Two concurrent calls would overwrite each other's marker.
         async with self._setting:
-            op = await node.archive.prepare(request.location, request.take_over, request.lost)
-            old = node.archive.location()
+            op = await node[Archive].prepare(request.location, request.take_over, request.lost)
+            old = node[Archive].location()
             # The files of a moved archive may include traces so old that the log has forgotten them. But a
             # twin that cannot read the old location may only have mounted the same files elsewhere.
             moves = old is not None and old.url != op.set_archive.url
-            dismisses = request.take_over or (moves and await node.archive.twins.is_alone(left() / 4))
+            dismisses = request.take_over or (moves and await node[Archive].twins.is_alone(left() / 4))
             await node.submit(op, left(), event)
             if dismisses:
-                await node.archive.twins.dismiss()
+                await node[Archive].twins.dismiss()
         if request.lost:
             logger.warning("an operator has declared the archive's files lost, and has set its location")
-            await node.archive.cleaner.find_unknown()
-        return pb.SetArchiveResponse(warnings=await node.archive.warnings(op.set_archive.url, left() / 2))
+            await node[Archive].cleaner.find_unknown()
+        return pb.SetArchiveResponse(warnings=await node[Archive].warnings(op.set_archive.url, left() / 2))
 
     @call("Archive/GetArchiveStatus", Free.KNOWN, leader=True)
     async def status(self, request: pb.GetArchiveStatusRequest, timeout: float) -> pb.ArchiveStatus:
@@ -88,11 +88,11 @@ class ArchiveService(Service):
             if found := await self._bridge.read_repaired(partial(self._describe, row), timeout):
                 status.topics.append(found)
                 await asyncio.sleep(0)
-        status.problem, status.read_problem = self._node.archive.problem, self._node.archive_read_problem
-        status.twin = self._node.archive.twins.problem
-        status.unknown_objects = self._node.archive.cleaner.unknown_objects
-        status.only_deletions_fail = bool(status.problem) and UPLOADS not in self._node.archive.problems
-        status.damaged_objects = len(self._node.archive.damage.numbers)
+        status.problem, status.read_problem = self._node[Archive].problem, self._node[Archive].read_problem
+        status.twin = self._node[Archive].twins.problem
+        status.unknown_objects = self._node[Archive].cleaner.unknown_objects
+        status.only_deletions_fail = bool(status.problem) and UPLOADS not in self._node[Archive].problems
+        status.damaged_objects = len(self._node[Archive].damage.numbers)
         if status.damaged_objects and not status.read_problem:
             status.read_problem = "a broker has found missing or damaged objects"
         if not self._policy.shows(ADMINISTER):
@@ -107,7 +107,7 @@ class ArchiveService(Service):
         self, request: pb.ListUnknownObjectsRequest, timeout: float
     ) -> pb.ListUnknownObjectsResponse:
         """Return a page of the objects that the log does not know."""
-        names = [name for name in await self._node.archive.cleaner.find_unknown() if name > request.after]
+        names = [name for name in await self._node[Archive].cleaner.find_unknown() if name > request.after]
         return pb.ListUnknownObjectsResponse(names=names[:_MAX_LISTED], more=len(names) > _MAX_LISTED)
 
     @call(
@@ -123,7 +123,7 @@ class ArchiveService(Service):
         if not 0 < len(request.names) <= _MAX_DELETED:
             raise invalid("names", f"a call deletes 1 to {_MAX_DELETED} objects")
         async with self._node.auditor.recording(event):
-            await self._node.archive.cleaner.delete_unknown(list(request.names))
+            await self._node[Archive].cleaner.delete_unknown(list(request.names))
         return pb.DeleteUnknownObjectsResponse()
 
     @call("Archive/VerifyArchive", on_topic("manage"), leader=True)
@@ -161,7 +161,7 @@ class ArchiveService(Service):
         for number in sorted({chunk.object_number for chunk in chunks} - objects.keys()):
             if name := await self._still_damaged(number):
                 objects[number] = name
-        await self._node.archive.damage.report()
+        await self._node[Archive].damage.report()
         return pb.VerifyArchiveResponse(
             damaged_objects=objects,
             marker_missing=any(it and it.problem == LOCATION_LOST for it in damage),
@@ -178,7 +178,7 @@ class ArchiveService(Service):
 
     async def _still_damaged(self, number: int) -> str:
         """Check all of an object that was found damaged before. Return its name unless it is intact now."""
-        store = self._node.archive
+        store = self._node[Archive]
         row = store.query(lambda r: archive.used_object(r, number))
         if row is not None and store.damage.has(number):
             async with self._downloads:
@@ -190,7 +190,7 @@ class ArchiveService(Service):
     async def _damage(self, chunk: ChunkRow, without_marker: bool, timeout: float) -> pb.ArchiveDamage | None:
         try:
             async with self._downloads:
-                await self._node.archive.download(chunk)
+                await self._node[Archive].download(chunk)
         except (DamagedChunkError, MarkerMissingError) as error:
             if isinstance(error, MarkerMissingError) and not without_marker:
                 raise

@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator
 
 from holdfast.common.runs import runs_of
 from holdfast.errors import FailedPreconditionError, StorageError, UnavailableError
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import archive, chunks
 from holdfast.storage.archive import ObjectRow
@@ -64,7 +65,7 @@ async def object_parts(
 async def _download(node: Node, row: ObjectRow) -> bytes:
     """Return a checked object, or no bytes if it is gone and the backup's state does not need it."""
     try:
-        data = await node.archive.read_whole(row)
+        data = await node[Archive].read_whole(row)
     except UnavailableError as error:
         raise UnavailableError(
             f"the backup cannot copy archived records: {error.message}", metadata={"object": row.name}
@@ -75,7 +76,7 @@ async def _download(node: Node, row: ObjectRow) -> bytes:
             return chunks.is_whole(r, current, data)
         return len(data) == row.size and chunks.is_intact(data)
 
-    if await node.archive.scan(is_intact):
+    if await node[Archive].scan(is_intact):
         return data
     if not row.used:
         return b""
@@ -85,8 +86,8 @@ async def _download(node: Node, row: ObjectRow) -> bytes:
     if current is None or not current.used:
         raise UnavailableError(f"archive object {row.name} was deleted during the backup; retry the backup")
     problem = f"archive object {row.name} is {'damaged' if data else 'missing'}"
-    node.archive.damage.note(row.number, problem)
-    await node.archive.damage.report()
+    node[Archive].damage.note(row.number, problem)
+    await node[Archive].damage.report()
     raise StorageError(
         f"the backup would lack records, because {problem}; `holdfast archive verify` names their offsets "
         "and the ways out"

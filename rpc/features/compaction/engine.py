@@ -9,15 +9,13 @@ from holdfast.cluster.compaction.events import RoundEnded
 from holdfast.cluster.compaction.planning import Plan, plan_round
 from holdfast.cluster.compaction.round import Round
 from holdfast.cluster.compaction.work import Work
-from holdfast.cluster.ports import Clock, EventSink
 from holdfast.errors import (
     StorageFullError,
 )
-from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.steady_clock import SteadyClock
-from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S, Pace, StepDriver
-from holdfast.rpc.settings import MIB, Maintenance
-from holdfast.storage.port import Store
+from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S, Pace
+from holdfast.rpc.settings import MIB
 
 #: Compaction leaves most of the time to producers and consumers.
 _PACE = Pace(6, maximum_s=0.25)
@@ -46,20 +44,13 @@ class Tally:
 class Compactor:
     """Runs one round at a time, so that the memory for keys is needed only once."""
 
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        steps: StepDriver,
-        clock: Clock,
-        settings: Maintenance,
-        emit: EventSink | None,
-    ) -> None:
-        self._store, self._bridge, self._clock, self._emit = store, bridge, clock, emit
+    def __init__(self, node: Node) -> None:
+        self._store, self._bridge, self._clock, self._emit = node.store, node.bridge, node.clock, node.events
+        settings = node.settings.maintenance
         self._max_key_bytes = settings.compaction_memory_mib * MIB
         self._steady = SteadyClock(settings.clock_jump_wait_ms / 1000)
         self._turn = asyncio.Lock()
-        self._steps = steps
+        self._steps = node.steps
 
     def follow(self) -> None:
         """Take the time of the log as the reference, so that a jump of the clock is noticed as a leader."""

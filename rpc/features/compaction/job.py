@@ -7,7 +7,7 @@ import math
 
 from holdfast.cluster.compaction.removed_letters import RemovedLetters, with_removed_letters
 from holdfast.errors import HoldfastError
-from holdfast.rpc.features.compaction.engine import Tally
+from holdfast.rpc.features.compaction.engine import Compactor, Tally
 from holdfast.rpc.features.compaction.reclaiming import Reclaimer
 from holdfast.rpc.runtime.leader_jobs import Job
 from holdfast.rpc.runtime.node import Node
@@ -23,7 +23,7 @@ class Compaction(Job):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        self._compactor = node.compactor
+        self._compactor = node[Compactor]
         self._reclaimer = Reclaimer(node)
         #: For partitions of dead-letter topics: the last rewrite whose removed records are settled.
         self._letters_settled: dict[tuple[int, int], int] = {}

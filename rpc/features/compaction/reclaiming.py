@@ -6,6 +6,7 @@ import math
 
 from holdfast.cluster.compaction.measuring import Measuring, next_unmeasured
 from holdfast.cluster.compaction.reclaiming import Reclaiming
+from holdfast.rpc.features.compaction.engine import Compactor
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import waste
 from holdfast.storage.damage import DamagedRowError
@@ -56,13 +57,13 @@ class Reclaimer:
                 return
         work = Measuring(self._measure_from)
         try:
-            await self._node.compactor.run(work)
+            await self._node[Compactor].run(work)
         except DamagedRowError:
             self._measure_from = work.next_index + 1
             raise
 
     async def _reclaim(self, *, urgent: bool) -> None:
-        compactor = self._node.compactor
+        compactor = self._node[Compactor]
         waiting = None if urgent else self._waiting
         work = Reclaiming(
             compactor.now_us(), self._reclaim_from[urgent], _MAX_ENTRIES, urgent=urgent, waiting=waiting

@@ -11,7 +11,7 @@ from holdfast.cluster.names import check_name
 from holdfast.errors import FailedPreconditionError, OverloadedError, UnavailableError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import on_topic
-from holdfast.rpc.features.compaction.engine import Tally
+from holdfast.rpc.features.compaction.engine import Compactor, Tally
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.node import Node
@@ -114,7 +114,7 @@ class CompactionService(Service):
         self._passes[key] = found, task
 
     async def _run(self, topic: TopicRow, found: _Pass, event: AuditEvent) -> None:
-        compactor = self._node.compactor
+        compactor = self._node[Compactor]
         await self._node.auditor.note(event)
         now_us = compactor.now_us()
         for partition in range(topic.partitions):

@@ -11,6 +11,7 @@ from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.object_search import ObjectSearch
 from holdfast.rpc.features.archive.purging import purge
 from holdfast.rpc.runtime.leader_jobs import Job
@@ -132,8 +133,8 @@ class Erasing(Job):
         """Upload a step's new chunks, or purge the archive before the last step, and commit the step."""
         node = self.node
         if search.chunks:
-            async with node.archive.new_object(search.step.topic_id) as target:
-                search.swap(await node.archive.upload(target, search.chunks.pack()))
+            async with node[Archive].new_object(search.step.topic_id) as target:
+                search.swap(await node[Archive].upload(target, search.chunks.pack()))
                 await node.steps.commit(search.encode(node.clock.wall_us()), term)
         else:
             with node.store.read() as reader:

@@ -19,6 +19,7 @@ from holdfast.errors import (
     StorageError,
     UnavailableError,
 )
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.jobs import ArchiveChecking
 from holdfast.rpc.features.backup import objects as backup_objects
 from holdfast.rpc.features.retention.job import Retention
@@ -101,7 +102,7 @@ async def test_a_restored_cluster_never_touches_the_old_archive(tmp_path, monkey
         await site.archive()
         assert (await site.bus.erase("t", KEY)).records == 6
         await site.bus.delete_topic("t")
-        await site.node.archive.cleaner.collect(at_once={each.topic_id for each in site.objects()})
+        await site.node[Archive].cleaner.collect(at_once={each.topic_id for each in site.objects()})
     assert files(tmp_path / "own") == {}
     assert files(tmp_path / "archive") == before
 
@@ -114,7 +115,7 @@ async def test_a_cluster_whose_archive_is_unused_is_restored_without_one(tmp_pat
         assert site.objects()
     backup.restore(tmp_path / "backup", tmp_path / "new")
     async with running(tmp_path / "new") as site:
-        assert (site.node.archive.location(), site.objects()) == (None, [])
+        assert (site.node[Archive].location(), site.objects()) == (None, [])
 
 
 @pytest.mark.slow
@@ -224,7 +225,7 @@ async def test_records_are_restored_whose_objects_came_and_went_between_backups(
             site.bus.update_topic("t", retention_ms=1) if by == "retention" else site.bus.delete_topic("t")
         )
         await Retention(site.node).run_once()
-        await site.node.archive.cleaner.collect(at_once={each.topic_id for each in site.objects()})
+        await site.node[Archive].cleaner.collect(at_once={each.topic_id for each in site.objects()})
         assert not files(tmp_path / "archive")
         await site.bus.backup(place)
         backup.prune(place, keep=0)

@@ -16,6 +16,7 @@ from holdfast.cli.commands.archive import set_archive, unknown
 from holdfast.errors import FailedPreconditionError
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.features.archive.bucket import open_bucket
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.testing import embedded_broker
 from tests.support.archiving_broker import archiving
 from tests.support.brokers import three
@@ -45,7 +46,7 @@ async def test_the_commands_report_an_unshared_directory_and_a_missing_object(tm
         follower = next(each for each in brokers if each.client_address != leader)
         await follower.wait_level()
         node = follower._services.node
-        node.archive._open_bucket = lambda url: open_bucket(str(tmp_path / "mount"))
+        node[Archive]._open_bucket = lambda url: open_bucket(str(tmp_path / "mount"))
         shell = command_line(follower.client_address, tmp_path)
 
         async def archive(*words, status=0):
@@ -128,10 +129,10 @@ async def test_the_command_asks_before_a_take_over_and_warns_of_old_backup_jobs(
         options = {"take_over": True, "endpoints": site.broker.client_address}
         with pytest.raises(typer.BadParameter, match="deletes archived records"):
             await asyncio.to_thread(set_archive, str(tmp_path / "archive"), **options)
-        assert not site.node.archive.location().taken_over_by
+        assert not site.node[Archive].location().taken_over_by
         with pytest.raises(typer.Exit):
             await asyncio.to_thread(set_archive, str(tmp_path / "archive"), yes=True, **options)
-        assert site.node.archive.location().taken_over_by
+        assert site.node[Archive].location().taken_over_by
     assert "upgrade your backup jobs" in capsys.readouterr().err
 
 

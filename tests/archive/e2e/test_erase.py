@@ -22,6 +22,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.file_stores.targets import Directory
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.object_search import ObjectSearch
 from holdfast.rpc.features.retention.job import Retention
 from holdfast.rpc.node.caller import Port
@@ -79,7 +80,7 @@ async def test_an_erase_leaves_no_byte_in_the_archive(
             chunks = list(scan_chunks(r))
             counted = sum(state.bytes for _, _, state in scan_states(r, chunks[0].topic_id))
         assert counted == sum(
-            [len(row.data) for each in chunks for row in await site.node.archive.load(each)]
+            [len(row.data) for each in chunks for row in await site.node[Archive].load(each)]
         )
 
 
@@ -93,7 +94,7 @@ async def test_an_erase_fetches_each_object_once(tmp_path, monkeypatch):
         # Each erase gives an early object a late number.
         for key, records in (KEY, 3), ("2-0", 1), ("nobody", 0):
             before = files(tmp_path / "archive")
-            with patch.object(site.node.archive, "read", wraps=site.node.archive.read) as read:
+            with patch.object(site.node[Archive], "read", wraps=site.node[Archive].read) as read:
                 assert (await site.bus.erase("t", key)).records == records
             assert Counter(call.args[0] for call in read.call_args_list) == dict.fromkeys(before, 1)
         assert len(await site.records()) == 65
@@ -110,7 +111,7 @@ async def test_an_erase_goes_past_a_missing_object_and_searches_it_when_it_is_ba
         assert lost.name in await waiting_erase(site)
         assert KEY not in [each.key async for each in site.bus.replay("t", start=9)]
         (tmp_path / "away").rename(lost)
-        await eventually(lambda: not site.node.archive.query(erasures.running))
+        await eventually(lambda: not site.node[Archive].query(erasures.running))
         assert not holds_key(tmp_path)
         assert len(await site.records()) == 12
 
@@ -135,7 +136,7 @@ async def test_an_erase_fails_with_the_objects_of_an_unknown_history(tmp_path, t
     async with archiving(tmp_path) as site:
         await site.archive()
         await site.bus.create_topic("local")
-        topic_id = site.node.archive.query(lambda r: topics.find(r, topic).id) + id_shift
+        topic_id = site.node[Archive].query(lambda r: topics.find(r, topic).id) + id_shift
         names = [f"abcd/{topic_id}/{number:012}.chunks" for number in range(1, 8)]
         for name in names:
             Directory(tmp_path / "archive").write(name, b"")
@@ -164,7 +165,7 @@ async def test_bytes_that_retention_has_left_in_an_object_are_erased(tmp_path):
 
 async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monkeypatch):
     async with archiving(tmp_path) as site:
-        others, write = await site.records(without=KEY), site.node.archive.write_checked
+        others, write = await site.records(without=KEY), site.node[Archive].write_checked
         packed, go_on = asyncio.Event(), asyncio.Event()
 
         async def slow(name, data, **options):
@@ -172,7 +173,7 @@ async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monk
             await go_on.wait()
             await write(name, data, **options)
 
-        monkeypatch.setattr(site.node.archive, "write_checked", slow)
+        monkeypatch.setattr(site.node[Archive], "write_checked", slow)
         upload = asyncio.create_task(site.archive())
         await packed.wait()
         erase = asyncio.create_task(site.bus.erase("t", KEY))
@@ -191,7 +192,7 @@ async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
         (tmp_path / "archive").rename(tmp_path / "unmounted")
         assert "the archive is unavailable" in (told := await waiting_erase(site))
         assert str(tmp_path) not in told, "readers get the same error"
-        assert str(tmp_path) in site.node.archive_read_problem
+        assert str(tmp_path) in site.node[Archive].read_problem
         await site.bus.create_topic("local")
         await site.publish("local")
         assert (done := await site.bus.erase("local", KEY)).records == 3
@@ -303,7 +304,7 @@ async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys)
         Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "data", **east)),
     ):
         await eventually(lambda: not site.node.topology.configuration.unfenced)
-        await site.node.archive.cleaner.find_unknown()
+        await site.node[Archive].cleaner.find_unknown()
 
     def exported(name):
         return [json.loads(line)["value"] for line in (tmp_path / name / "t.ndjson").read_text().splitlines()]
