@@ -23,7 +23,7 @@ from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.cluster.state.route_ops import count_routed
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.settle import check_not_erased
-from holdfast.common.feature_levels import Feature
+from holdfast.common.feature_levels import FLOORS
 from holdfast.errors import (
     AlreadySettledError,
     HoldfastError,
@@ -39,8 +39,6 @@ from holdfast.v1 import log_pb2
 #: How long an answer may be kept, in milliseconds: a second to a day.
 _SHORTEST_KEEP_MS = 1_000
 LONGEST_KEEP_MS = 86_400_000
-#: From this level on, the result names the new floors, so the leader needs no second entry to learn them.
-FLOORS = Feature(6, "floors in the results of transactions need")
 
 _Append = tuple[log_pb2.AppendOp, Checked]
 

@@ -94,6 +94,8 @@ WINDOWS = Feature(5, "complete windows need")
 
 #: A deleted topic leaves a row by which a reader from an earlier cut is warned.
 DELETED_NAMES = Feature(6, "warnings of deleted topics need")
+#: A transaction's result names the new floors, so the leader needs no second entry to learn them.
+FLOORS = Feature(6, "floors in the results of transactions need")
 LOSSES = Feature(6, "giving up archived records needs")
 SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")
 TWINS = Feature(6, "telling copies of a cluster apart needs")

@@ -58,6 +58,13 @@ def test_no_source_reads_attributes_of_fields_that_protobuf_5_lacks() -> None:
     assert [path for path in sources if re.search(r"\.is_(repeated|required)\b", path.read_text())] == []
 
 
+def test_one_module_declares_all_feature_levels() -> None:
+    folders = ("holdfast", "cluster", "rpc", "storage")
+    sources = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
+    declaring = [path.name for path in sources if re.search(r"\bFeature\(\s*\d", path.read_text())]
+    assert declaring == ["feature_levels.py"]
+
+
 def test_consensus_library_is_the_audited_version() -> None:
     assert "pysyncobj==0.3.17" in PROJECT["dependencies"]
 
