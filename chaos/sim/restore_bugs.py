@@ -17,7 +17,7 @@ def _client_ignores_history() -> AbstractContextManager[None]:
 def _old_acks_count() -> AbstractContextManager[None]:
     return together(
         replaced(ReusedOffsets, "is_outdated", lambda *_: False),
-        replaced(Deliveries, "came_after", lambda *_: False),
+        replaced(Deliveries, "was_redelivered", lambda *_: False),
     )
 
 

@@ -35,11 +35,11 @@ from holdfast.client.calls.topic_requests import to_topic_info
 from holdfast.client.calls.topics import new_topic_limits, warn_of_kept_settings
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
-from holdfast.client.handlers.combining import combine
 from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import failure_of
 from holdfast.client.handlers.including import handlers_in
 from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.shared_member import combine
 from holdfast.client.handlers.starting import dead_letter_bytes
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
 from holdfast.client.model.cut import Cut

@@ -14,10 +14,10 @@ import pytest
 
 from holdfast.client.handlers import hooks as hooks_module
 from holdfast.client.handlers.calls import Calls
-from holdfast.client.handlers.combining import combine
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.job import Assign, Leave, Revoke
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.shared_member import combine
 from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError

@@ -75,7 +75,7 @@ class Deliveries:
             self._prune_at[place] = 2 * len(latest) + _SLACK
         latest.update(zip(offsets, repeat(self._number)))
 
-    def came_after(self, record: Record, offset: int) -> bool:
+    def was_redelivered(self, record: Record, offset: int) -> bool:
         """Tell whether an offset of a record's partition has come again since that record's delivery."""
         latest, source = self.latest.get(record[:2]), record[SUBSCRIPTION_FIELD]
         return latest is not None and type(source) is Delivery and latest.get(offset, 0) > source.number

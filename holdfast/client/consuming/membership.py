@@ -318,7 +318,7 @@ class Membership(MemberStream):
         """Acknowledge this record and all earlier ones of its partition. Raises the errors of ``ack``."""
         self.check_ack()
         if not self._refuses(record) and self._handed.ack_through(
-            record.topic, record.partition, record.offset, partial(self._deliveries.came_after, record)
+            record.topic, record.partition, record.offset, partial(self._deliveries.was_redelivered, record)
         ):
             self._soon()
         return NOTHING
@@ -385,7 +385,7 @@ class Membership(MemberStream):
         if self._reused.earlier_ends and self._reused.is_outdated(record):
             self._refuse_outdated(record.topic, record.partition, record.offset, record.offset)
             return True
-        if not self._deliveries.came_after(record, record.offset):
+        if not self._deliveries.was_redelivered(record, record.offset):
             return False
         error = LeaseExpiredError(
             f"the record at {record.topic}[{record.partition}]@{record.offset} was delivered again, so a "
@@ -398,7 +398,7 @@ class Membership(MemberStream):
 
     def lease(self, record: Record) -> tuple[int, int] | None:
         """Return a record's slot and lease for a transaction, or None if this member does not hold it."""
-        if self._deliveries.came_after(record, record.offset):
+        if self._deliveries.was_redelivered(record, record.offset):
             return None
         return self._handed.lease(record.topic, record.partition, record.offset)
 

@@ -11,9 +11,9 @@ from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
-from holdfast.client.handlers.combining import combine, replaces
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.shared_member import combine, replaces
 from holdfast.client.handlers.signals import catching, sparing_lifespan
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler
