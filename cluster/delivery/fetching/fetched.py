@@ -24,11 +24,11 @@ class Picked(NamedTuple):
     """Holds selected records of a partition, encoded as a batch of their own (a ``SparseBatch``)."""
 
     flow: Flow
-    offsets: list[int]  # ascending
+    offsets: list[int]  # The offsets ascend.
     append_time_us: int
-    append_deltas_us: list[int]  # one per record; empty: all 0
-    attempts: list[int]  # charged so far, one per record; empty: none
-    batch: bytes  # a serialised RecordBatch
+    append_deltas_us: list[int]  # Each record has an entry, unless all are 0.
+    attempts: list[int]  # Each record's charged attempts are listed, unless all are 0.
+    batch: bytes  # This is a serialised RecordBatch.
 
     def runs(self) -> tuple[int, list[int]]:
         """Return the offsets as the message's ``base`` and ``runs``."""
@@ -43,7 +43,7 @@ class Fetched:
     caller lets other tasks run, then fetches again.
     """
 
-    #: The lease number of all its records; 0: they are not leased.
+    #: The lease number of all records in the delivery, or 0 if they are not leased.
     lease: int = 0
     whole: list[tuple[Flow, list[Slice]]] = field(default_factory=list)
     sparse: list[Picked] = field(default_factory=list)
@@ -53,7 +53,7 @@ class Fetched:
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
     #: The scan stopped because the budget for conditions gave it no more time.
     needs_budget: bool = False
-    #: Further records of a key wait for one of these.
+    #: More records wait behind a key of this delivery.
     has_backlog: bool = False
 
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
@@ -69,7 +69,7 @@ class Fetched:
 
 _OFFSET = itemgetter(0)
 
-Pick = tuple[int, Columns]  # an offset, and the batch that holds it
+Pick = tuple[int, Columns]  # A pick is an offset and the batch that holds it.
 
 
 def cut(flow: Flow, picks: list[Pick]) -> Picked:

@@ -33,7 +33,7 @@ class Effort:
     """Bounds the work spent on the claims of one hello, which the leader has no way to verify.
 
     Attributes:
-        claims: records that may be looked at, some 10 us for each. Those left out are handed out again.
+        claims: how many records may be checked, at about 10 us each. The others are delivered again.
     """
 
     claims: int = 20_000
@@ -57,13 +57,14 @@ def next_delivery(
     when a suspect comes up, and when a member leaves.
 
     Args:
-        room: bytes of a message; a first record or batch goes whatever its size.
+        room: the message's limit in bytes. The first record or batch is sent even if it is larger.
         now: monotonic seconds.
         stamp_us: the stamp clock, with which due times are compared.
 
     Returns:
-        None: nothing, until a record is appended, settled, given back or due, credits come, or
-        ``holder.linger_until`` is over. See ``Fetched`` for one without records.
+        None if there is nothing to send until a record is appended, settled, given back or due, credits come,
+            or
+        ``holder.linger_until`` is over. See ``Fetched`` for a delivery without records.
 
     Raises:
         DamagedRowError: a batch is damaged on this node; nothing was handed out.
@@ -120,8 +121,8 @@ def take_up(
 
     Args:
         ahead: how far from the floor records can be settled. After a seek of the group, a member may
-            still have others: their acks would be refused, and with them the whole operation.
-        effort: shared by all partitions of a hello; None: this is the only one.
+            still hold records beyond that. Their acks would be refused, and with them the whole operation.
+        effort: shared by all partitions of a hello; with None, this partition gets a full budget.
         is_gathering: this leader has delivered nothing yet, so no key is taken. The member then also keeps
             the records whose keys have yet to be fetched from the archive.
 
@@ -175,7 +176,7 @@ def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stam
     """
     waits = any(flow.next_suspect(holder, stamp_us) is not None for flow in flows if len(flow.retrying))
     if group.definition.ordering == Ordering.PARTITION:
-        return waits  # nobody else could take it
+        return waits  # Only the partition's owner can take the suspect.
     aside = group.aside
     if not waits:
         if aside is holder:

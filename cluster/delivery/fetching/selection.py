@@ -60,7 +60,7 @@ class Skips(Protocol):
     def judge_next(self, reader: Reader, flow: Flow, now: float) -> int | None:
         """Raise ``flow.judged`` within the batch at the cursor, and return the cost.
 
-        With 0 that has to wait for a reload of the group, and with None for a turn of the budget.
+        Return 0 if judging must wait for a reload of the group, and None if it must wait for the budget.
         """
         ...
 
@@ -79,7 +79,7 @@ class Delivering(Protocol):
 
     @property
     def skips(self) -> Skips:
-        """Return what settles the records that are not to be delivered."""
+        """Return the object that settles the records that are not to be delivered."""
         ...
 
     @property
@@ -102,8 +102,8 @@ class Selection:
     Records are read before they are leased, because reading may fail.
 
     Args:
-        room: bytes of the message.
-        lingered: the deadline of a batch that already waits for credits; None: none waits.
+        room: the message's limit in bytes.
+        lingered: the deadline of a batch that already waits for credits, if there is one.
     """
 
     def __init__(
@@ -127,21 +127,21 @@ class Selection:
         self._stamp_us = stamp_us
         self._lingered = lingered
         self._looked_at = 0
-        self._came_to_due = False  # the cursor came to a record that failed and is due
-        self._judging = False  # records of the current flow are judged before the cursor passes them
-        self._end = 0  # the log end of the current flow
+        self._came_to_due = False  # The cursor has reached a failed record that is due.
+        self._judging = False  # The current flow's records are judged before the cursor passes them.
+        self._end = 0  # The current flow's log ends at this offset.
         self._lease = holder.lease + 1
         #: A run stays below one call's share of the prefetch, so that the other calls find other keys.
         self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()
-        #: Stored batches of picks, for a client that takes no others.
+        #: The picks' stored batches, for a client that cannot read sparse batches.
         self._stored: dict[Columns, bytes] = {}
         #: Retries are packed together with their flow's first attempts. Until then their bytes are reserved.
         self._retries: dict[Flow, list[Pick]] = {}
         self._reserved = 0
         self._has_more = False  # A run waits for the next delivery, because it cannot join retries.
 
-    # -- the whole ----------------------------------------------------------
+    # -- all flows ----------------------------------------------------------
 
     def with_known_keys(self, flows: Sequence[Flow]) -> Sequence[Flow]:
         """Read the archived keys of the records that members hold, and return the flows that may deliver."""
@@ -267,7 +267,7 @@ class Selection:
             except DamagedRowError:
                 if not self._fetched.records and not self._retries:
                     raise
-                break  # send the intact records first; the next fetch raises
+                break  # The intact records are sent first, and the next fetch raises the error.
             # A flow that got nothing of the budget comes first next time, or it might never get any.
             if not self._fetched.needs_budget or flows[at].judged > judged:
                 holder.turn = at + 1
@@ -336,7 +336,7 @@ class Selection:
                 self._run(flow, front)
         if flow.dying:
             self._group.tell(Exhausted(flow))
-        flow.at_end = flow.cursor >= self._end  # what was handed out may have been the last
+        flow.at_end = flow.cursor >= self._end  # This fetch may have leased the last record.
         if flow.pause_changed():
             self._group.tell(PauseChanged(flow, flow.pause))
 
@@ -485,7 +485,7 @@ class Selection:
         """Return the decoded batch that holds a record.
 
         Raises:
-            DamagedRowError: it is damaged.
+            DamagedRowError: the batch is damaged.
         """
         if not self._holder.whole_only:
             # Records behind the cursor are wanted one by one, so their neighbours are not read.
@@ -601,12 +601,12 @@ class Selection:
             self._fetched.add_whole(flow, slices)
 
     def _waits_for_credits(self, records: int, batches: int) -> bool:
-        """Tell whether the last batch, which would leave in part, waits a little so as to be sent once."""
+        """Tell whether the last batch should wait briefly for credits, so that it is not sent in parts."""
         if records < self._holder.credits:
             return False
         by_acks = self._group.definition.semantics != Semantics.AT_MOST_ONCE
         if by_acks and not self._holder.in_flight and batches == 1:
-            return False  # credits come with acks, and the member has nothing to acknowledge
+            return False  # Credits come with acks, and the member has nothing to acknowledge.
         if self._lingered is None or batches > 1:
             self._holder.linger_until = self._now + self._group.settings.credit_linger
             return True

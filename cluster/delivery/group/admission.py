@@ -47,7 +47,7 @@ class Admission:
         self._sending = sending
         self._since = since
 
-    # -- coming -------------------------------------------------------------
+    # -- joining ------------------------------------------------------------
 
     def admit(self, session: Session, now: float) -> None:
         """Admit a stream that accepts the group's definition; it replaces its member's earlier stream."""
@@ -77,7 +77,7 @@ class Admission:
         """Welcome the streams whose member rows are stored by now, and wake those with a new assignment.
 
         Args:
-            opened: the group reads further partitions.
+            opened: the group has begun to read new partitions.
         """
         self._welcome_seated(now, opened=opened)
         self._end_gathering(now)
@@ -143,7 +143,7 @@ class Admission:
         for session in self.state.members.sessions.values():
             session.end(error)
 
-    # -- going --------------------------------------------------------------
+    # -- leaving ------------------------------------------------------------
 
     def leave(self, session: Session, now: float, *, orderly: bool) -> None:
         """Remove a stream that has ended, and take back its records unless its member may return.
@@ -189,8 +189,8 @@ class Admission:
         """Take back a stream's records; with a cause, charge an attempt to those it may have begun.
 
         Args:
-            keep: leases that were extended beyond this time stay; None: all end.
-            through: only leases up to this one; None: all.
+            keep: leases that were extended beyond this time stay. With None, extensions are ignored.
+            through: the highest lease number to end, or None for all leases.
         """
         charged = lease_recovery.give_up(
             self.state.partitions, session.holder, charge=bool(cause), now=keep, through=through
@@ -220,8 +220,8 @@ class Admission:
         timeout, longest = definition.ack_timeout_ms, definition.max_lease_ms
         for session in self.timeouts.over(now, definition):
             session.silent = True
-            state.keep(session, keeps=False)  # no handover waits for a silent member
-            # Silence is the only sign that a caller of Receive died. As lost, its records come again singly.
+            state.keep(session, keeps=False)  # No handover waits for a silent member.
+            # Only silence shows that a caller of Receive died. The cause LOST redelivers its records singly.
             cause = log_pb2.RETRY_CAUSE_LOST if session.hello.by_calls else expired
             self.take_back(session, now, cause, _EXPIRED.format(timeout), keep=now)
         if longest:
@@ -231,7 +231,7 @@ class Admission:
                     self.take_back(session, now, expired, _TOO_LONG.format(longest), through=through)
 
     def next_time(self) -> float | None:
-        """Return the time at which ``tick`` next has work; None: it has none."""
+        """Return the time at which ``tick`` next has work, or None."""
         times = [self.state.members.next_time(), self.timeouts.next_time()]
         longest = self.state.definition.max_lease_ms / 1_000
         if longest:
@@ -243,7 +243,7 @@ class Admission:
 def _replaced(by: Session) -> FencedError:
     """Make the error for a stream that a newer one of the same member replaces.
 
-    It assumes two processes with one member id: on a stream that broke, nobody reads the error.
+    The message assumes two processes with one member id, because nobody reads a broken stream's error.
     """
     group = by.hello.group
     return FencedError(

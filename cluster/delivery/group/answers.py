@@ -33,7 +33,7 @@ _STALE = ("STALE_GROUP", "FENCED", "UNKNOWN_GROUP", "UNKNOWN_TOPIC")
 #: After so many refused SettleOps in a row, with reloads in between, the leader's copy counts as wrong.
 MOST_REFUSALS = 5
 
-#: What events call the causes of charges.
+#: The names that events use for the causes of charges.
 _CAUSES: dict[log_pb2.RetryCause, str] = {
     log_pb2.RETRY_CAUSE_NACK: "nack",
     log_pb2.RETRY_CAUSE_EXPIRED: "expired",
@@ -90,7 +90,7 @@ class Answers:
         elif kind in (Kind.SETTLE, Kind.RESHAPE):
             self._outcomes.add(kind)
         else:
-            self._failed(kind, now)  # these may be done twice
+            self._failed(kind, now)  # A definition or a fence is safe to repeat.
         if self.diverged is not None:
             return
         self.state.rebalance_due |= self.state.rebalance.held_up

@@ -33,9 +33,9 @@ class Kind(Enum):
     DEFINE = auto()
     RESHAPE = auto()
     SETTLE = auto()
-    #: By Transact, on behalf of members; never proposed by the group itself.
+    #: The Transact call proposes this kind for members. The group itself never does.
     TRANSACT = auto()
-    #: An empty SettleOp: once it is answered, all that was proposed before is decided.
+    #: A fence is an empty SettleOp. Its answer shows that all earlier proposals are decided.
     FENCE = auto()
 
 
@@ -54,7 +54,7 @@ class Token:
 
     group: Proposer
     kind: Kind
-    #: Of a definition: ``Hello.caller`` of the member that asks for it.
+    #: For a definition, this is the ``Hello.caller`` of the member that asks for it.
     caller: object = None
 
 
@@ -75,11 +75,11 @@ class DeadLetters(Protocol):
 
         Args:
             origin: the name of the record's topic.
-            attempts: with this last one.
-            stamp_us: when it died, about.
+            attempts: the number of attempts, including the last.
+            stamp_us: the approximate time of the last failure.
 
         Returns:
-            None: the record is not there any more.
+            The dead letter, or None if the record has been removed.
 
         Raises:
             UnknownTopicError: the dead-letter topic is not there.
@@ -93,13 +93,13 @@ class GroupContext:
     """Holds the dependencies that all groups of a leader share.
 
     Attributes:
-        read: a snapshot of what is visible.
+        read: opens a snapshot of the store.
         propose: takes a framed operation and a token, which comes back with the answer.
-        stamp_us: the time the next entry would be stamped with, at least.
+        stamp_us: returns a lower bound for the next log entry's timestamp.
         cache: decoded batches of this node.
         visible: the log index readers see.
         level: the feature level of the log.
-        damaged: told of a row a group cannot do without, and cannot read on this node.
+        damaged: called when a row that a group needs is unreadable on this node.
         readers: names of the groups that read a partition; other threads look at its keys only.
         looks_at: when a group reads ahead next; see ``next_look``.
         budget: gives the budget for judging records. A broker gives its one budget; the default is a new one

@@ -22,7 +22,7 @@ The group has parts, each of which knows only those before it:
 ``answers``         applies the log's answers
 =================== ===========================================================
 
-Events end in ``Proposing.propose_due``. Two operations may be in
+Each event ends with a call of ``Proposing.propose_due``. Two operations may be in
 flight, one that settles and one that reshapes; neither concerns a partition of which the other
 changes the fence. When the outcome of one is not known, nothing more is proposed until a fence in
 the log is answered and the rows have been read anew: everything proposed before is decided then.
@@ -62,13 +62,7 @@ from holdfast.v1 import bus_pb2
 
 
 class LiveGroup:
-    """Owns the parts of a group, and passes events to them.
-
-    Args:
-        name: of the group.
-        context: what the broker provides.
-        since: when this leader began.
-    """
+    """Owns the parts of a group, and passes events to them. ``since`` is when this leader's term began."""
 
     def __init__(self, name: str, context: GroupContext, since: float) -> None:
         settings = context.settings
@@ -190,10 +184,10 @@ class LiveGroup:
         """Add to a member's credits, the number of records that it may be sent.
 
         Args:
-            taken: its application has begun with all that it was sent.
+            taken: the member's application has taken all delivered records.
 
         Raises:
-            LimitExceededError: it holds too many credits already.
+            LimitExceededError: the member holds too many credits already.
         """
         self.hear(session, now)
         has, most = session.holder.credits, self.state.context.settings.max_credits
@@ -222,7 +216,7 @@ class LiveGroup:
         """Release partitions for handover: their owner has finished cleaning up.
 
         Raises:
-            InvalidArgumentError: it names more than it can have.
+            InvalidArgumentError: the member names more slots than a group can have.
         """
         self.hear(session, now)
         if len(slots) > self.state.context.settings.max_partitions_per_group:
@@ -239,7 +233,7 @@ class LiveGroup:
         self.hear(session, now)
         session.leaving = True
         session.notify()
-        if not self.state.owned:  # else others have nothing to look for until its partitions move
+        if not self.state.owned:  # With owners, other members find nothing new until partitions move.
             self.notifications.wake()
 
     # -- records that members are done with ---------------------------------
@@ -279,7 +273,7 @@ class LiveGroup:
         """Apply the outcome of a transaction: committed (no error), refused, or unknown.
 
         Args:
-            index: what is applied by now: rows of that index show why it was refused.
+            index: the last applied log index. The rows at that index show the reason for a refusal.
         """
         if self.transactions.end(claim, error, now):
             self.loading.want(index)
@@ -288,7 +282,7 @@ class LiveGroup:
     # -- what members are sent ----------------------------------------------
 
     def fetch(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
-        """Return a member's next delivery, as ``Sending`` chooses it; None: there is none now.
+        """Return a member's next delivery, as ``Sending`` chooses it, or None.
 
         Raises:
             DamagedRowError: a batch is damaged on this node.
@@ -316,7 +310,7 @@ class LiveGroup:
         self.proposing.propose_due(now)
 
     def next_time(self, now: float) -> float | None:
-        """Return the time at which ``tick`` next has work; None: it has none."""
+        """Return the time at which ``tick`` next has work, or None."""
         times = [
             self.admission.next_time(),
             self.state.rebalance.next_time(now),

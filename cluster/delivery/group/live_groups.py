@@ -30,32 +30,32 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Rows of members looked at in one step, after a change of leader.
+#: A new leader scans this many member rows per step.
 _STEP = 1_000
 
-#: Groups that look at their topics in one step, after one was made, changed or deleted: some 15 us for each
-#: that it does not concern, and a look at all its rows for each that it does.
+#: After a topic changes, this many groups are checked per step. An unaffected group takes about 15 us, and an
+#: affected group reloads all its rows.
 _TOPIC_STEP = 100
 #: The name of the timer for these steps; no group has such a name.
 _TOPICS = "/"
 
 #: A due timer whose work could not be done fires again after so many seconds.
 _SOON = 0.001
-#: After an exception nobody expected, what was due is tried again so much later, in seconds.
+#: A timer whose work raised an unexpected exception fires again after this many seconds.
 _AFTER_A_FAULT = 1.0
 
 
 class LiveGroups:
     """Holds the groups of one leader, and is discarded when its term ends.
 
-    Nothing of a group is in memory unless it has members, or has had some and is not done with them.
+    A group is in memory only while it has members, or unfinished work for former members.
 
     Args:
-        term: of the leader; streams are told apart by it.
+        term: the leader's term, which makes session ids unique across leaders.
         context: what the broker provides.
         clock: monotonic seconds.
         alarm: called with a time at which ``tick`` is to be called, when that is
-            sooner than what ``tick`` said last.
+            sooner than the time that ``tick`` last returned.
     """
 
     def __init__(
@@ -75,10 +75,10 @@ class LiveGroups:
         self._of: dict[Session, LiveGroup] = {}
         self._by_id: dict[str, Session] = {}
         self._claimed: dict[Claim, LiveGroup] = {}
-        self._topics_at = 0  # the entry that changed a topic last
-        self._of_topics: dict[str, None] = {}  # groups that have not looked at theirs since
-        self._unread: dict[str, LiveGroup] = {}  # their rows are to be read, once they are visible
-        #: (time, group): the sooner one of a group counts.
+        self._topics_at = 0  # The entry at this index was the last to change a topic.
+        self._of_topics: dict[str, None] = {}  # These groups have not checked their topics since.
+        self._unread: dict[str, LiveGroup] = {}  # These groups reload their rows once a change is visible.
+        #: A heap of (time, group). An entry is stale unless it matches ``_next``.
         self._wheel: list[tuple[float, str]] = []
         self._next: dict[str, float] = {}
         self._scanned: tuple[str, str] | None = None
@@ -152,7 +152,7 @@ class LiveGroups:
         """Add to a member's credits, the number of records that it may be sent.
 
         Raises:
-            LimitExceededError: it holds too many credits already.
+            LimitExceededError: the member holds too many credits already.
         """
         self._of[session].credit(session, records, self._clock(), taken=taken)
 
@@ -165,7 +165,7 @@ class LiveGroups:
         """Settle records of an active group without a lease; return the refused ones with their errors.
 
         Args:
-            done: called when all that are not refused are durable, or will never be.
+            done: called when every accepted record is durably settled, or its change is lost.
         """
         group, now = self.groups[name], self._clock()
         refused = group.settle_late(handled, Receipt(done), now)
@@ -210,7 +210,7 @@ class LiveGroups:
         if current is group:
             group.decided(claim, error, index, now)
         elif current is not None:
-            current.await_outcomes(index, now)  # the group was rebuilt, and knows nothing of the transaction
+            current.await_outcomes(index, now)  # The rebuilt group does not know the transaction.
         else:
             return
         self._after(current, now)
@@ -237,7 +237,7 @@ class LiveGroups:
     def fetch(
         self, reader: Reader, session: Session, room: int, *, settles_next: bool = False
     ) -> Fetched | None:
-        """Return a member's next delivery; None: there is none now.
+        """Return a member's next delivery, or None.
 
         Args:
             settles_next: ``settle`` or ``leave`` follows at once, and sets the group's timer.
@@ -286,13 +286,13 @@ class LiveGroups:
         return group is not None and group.sending.owes(session)
 
     def slot_of(self, session: Session, key: PartitionKey) -> int:
-        """Return the slot by which a member knows a partition; 0: the group no longer reads it."""
+        """Return the slot by which a member knows a partition, or 0 if the group no longer reads it."""
         group = self._of.get(session)
         partition = None if group is None else group.state.partitions.get(key)
         return 0 if partition is None else partition.slot
 
     def partition_at(self, session: Session, slot: int) -> GroupPartition | None:
-        """Return the partition that has this slot; None: it has moved or is gone."""
+        """Return the partition that has this slot, or None if it has moved or is gone."""
         group = self._of.get(session)
         return None if group is None else group.state.partitions.at(slot)
 
@@ -302,7 +302,7 @@ class LiveGroups:
         """Pass the answer to a proposal to its group, and rebuild the group if its copy proves wrong."""
         group, now = self.groups.get(token.group.name), self._clock()
         if group is None or group.state is not token.group:
-            return  # the group was dropped or rebuilt since
+            return  # The group has been dropped or rebuilt since the proposal.
         group.answers.take(token.kind, done, now)
         if group.answers.diverged is not None:
             group = self._begin_anew(group, group.answers.diverged, now)
@@ -404,7 +404,7 @@ class LiveGroups:
     # -- times --------------------------------------------------------------
 
     def tick(self) -> float | None:
-        """Run the due timers, and return the time of the next one; None: none is set."""
+        """Run the due timers, and return the time of the next one, or None."""
         now = self._clock()
         while self._wheel and self._wheel[0][0] <= now:
             at, name = heappop(self._wheel)
@@ -414,10 +414,10 @@ class LiveGroups:
             try:
                 self._do_due(name, now)
             except Exception:
-                self._set(name, now + _AFTER_A_FAULT)  # else only the next event would retry it
+                self._set(name, now + _AFTER_A_FAULT)  # Otherwise only the next event would retry the work.
                 raise
             if name == _TOPICS:
-                break  # others first
+                break  # Other tasks run before the next step.
         return self._wheel[0][0] if self._wheel else None
 
     def _do_due(self, name: str, now: float) -> None:
@@ -484,7 +484,7 @@ class LiveGroups:
             return
         at = group.next_time(now)
         if at is not None and at <= now:
-            # What is due and not done yet must not be put off by whatever happens meanwhile.
+            # A steady stream of events must not keep postponing overdue work.
             at = min(self._next.get(group.name, now + _SOON), now + _SOON)
         if at is not None:
             self._set(group.name, at)

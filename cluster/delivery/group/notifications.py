@@ -43,7 +43,7 @@ class Notifications:
         if session.hello.takes_replays and session.welcomed and session.offer is not self._state.offer:
             session.offer = self._state.offer
             return bus_pb2.SubscribeResponse(replay=session.offer)
-        # Floors first: a member that waits for a confirmation then knows the committed offsets.
+        # Committed offsets go first, so that a member that waits for a confirmation already has them.
         if news and session.committed:
             return bus_pb2.SubscribeResponse(committed=self._committed(session))
         if news and session.confirmed:
@@ -118,7 +118,7 @@ class Notifications:
         within_ms = round(state.rebalance.within * 1_000)
         for session, each in slots.items():
             if session.assignment_due:
-                # It has to know a partition before it is asked to let it go.
+                # A member must learn of a partition before it is asked to release it.
                 session.put(self._assignment(session))
             session.tell(revoking=bus_pb2.Revoking(slots=each, within_ms=within_ms))
         # An assignment that still has the partition tells the member that it keeps it.
@@ -182,7 +182,7 @@ class Notifications:
     # -- records ------------------------------------------------------------
 
     def wake(self, partition: GroupPartition | None = None) -> None:
-        """Mark a partition, or (None) all, as busy, and wake the members that read it."""
+        """Mark a partition as busy, and wake the members that read it. None means all partitions."""
         self._state.partitions.stir(partition)
         self.ask(
             self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)

@@ -38,7 +38,7 @@ class Progress:
         self._state = state
         self._settling = settling
         self._notifications = notifications
-        #: A heap: when records that wait are due.
+        #: A heap of the times at which waiting records are due.
         self._dues: list[tuple[int, PartitionKey]] = []
         self._due_at: tuple[int, float] | None = None
         self._warns_of_room_at = 0.0
@@ -75,13 +75,13 @@ class Progress:
         if retry.state:
             flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id)
             heappush(self._dues, (retry.due_us, partition.key))
-        elif charge.dead or retry.settled or offset in flow.window:  # It died, or was settled meanwhile.
+        elif charge.dead or retry.settled or offset in flow.window:  # The record is finished.
             flow.settled_in_log([(offset, offset + 1)])
             return charge.dead
         elif charge.by_filter:
             self._settling.charge(charge, now)
             return False
-        else:  # there was no room for its row; or it had one, which somebody has deleted
+        else:  # The table had no room for the record's retry row, or the row has been deleted.
             flow.unfail(offset)
             charge.lose(
                 LimitExceededError(

@@ -154,7 +154,7 @@ class Proposing:
                 state.unstored.definition = check(wanted.definition)
                 self._loading.load(now)
                 if state.outdated:
-                    return  # the definition was not taken: the newcomer joins the rebuilt group
+                    return  # The group must be rebuilt first, and the new member joins it then.
                 has = state.definition
             else:
                 break

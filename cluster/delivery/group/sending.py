@@ -50,7 +50,7 @@ class Sending:
         #: Streams that take no turns, and are woken for all new records.
         self._always: dict[Session, None] = {}
         self._flow_events: list[FlowEvent] = []
-        #: At most once: what is settled for a member, and to be sent.
+        #: Each member's at-most-once deliveries that are settled and not yet sent.
         self._settled: dict[Session, list[Fetched]] = {}
 
     # -- streams ------------------------------------------------------------
@@ -119,7 +119,7 @@ class Sending:
     # -- deliveries ---------------------------------------------------------
 
     def next(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
-        """Return a member's next delivery, as the scheduler picks it; None: there is none now.
+        """Return a member's next delivery, as the scheduler picks it, or None.
 
         Raises:
             DamagedRowError: a batch is damaged on this node.
@@ -144,7 +144,7 @@ class Sending:
                 reader, self, session.holder, context.cache, room, now, context.stamp_us()
             )
         except DamagedRowError:
-            self.turns.pass_on(session)  # until it is repaired
+            self.turns.pass_on(session)  # This member waits for the batch's repair.
             raise
         finally:
             session.holder.credits += withheld
@@ -171,7 +171,7 @@ class Sending:
             or holder.linger_until is not None
             or session.hello.reads_less_than(self._state.definition)
         ):
-            self.turns.pass_on(session)  # it may not take what another one may
+            self.turns.pass_on(session)  # Another member may be able to take records that this one cannot.
         else:
             self.turns.found_nothing(session)
 
@@ -185,8 +185,8 @@ class Sending:
     def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
         """Tell whether a member's next delivery may be sent before its acks are applied.
 
-        Ordered by key, acks are taken one by one, which is a sixth of the time that a member waits. One that
-        has used up its credits was short of these, and not of free keys.
+        With ordering by key, acks are applied one by one, which takes a sixth of a member's waiting time. A
+        member without credits was limited by credits, so its delivery does not need the keys that acks free.
         """
         definition = self._state.definition
         if definition.ordering != Ordering.KEY or definition.fair_by or session.ended is not None:

@@ -31,7 +31,7 @@ from holdfast.errors import (
 from holdfast.storage.retries import MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: What the log is told of a nack. A release is charged only when it has been one too many.
+#: The stored cause for each kind of nack. A release is charged only if the record was released too often.
 NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
     bus_pb2.NACK_KIND_RETRY: log_pb2.RETRY_CAUSE_NACK,
     bus_pb2.NACK_KIND_PARK: log_pb2.RETRY_CAUSE_PARK,
@@ -40,10 +40,10 @@ NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
 }
 _TOO_OFTEN = "given back too often"
 
-#: Acks, nacks, extensions and runs of offsets in one Settle: each may be refused by itself, and is answered.
+#: The maximum of acks, nacks, extensions and offset runs in a Settle. Each may need a refusal of its own.
 MAX_ITEMS = 16_384
 
-#: Offsets they may name together, of which a run counts at most ``_MOST_HELD``: so many a partition has out.
+#: The maximum of offsets in a Settle. A run counts as at most ``_MOST_HELD``, a partition's most in flight.
 MAX_NAMED = 2_000_000
 _MOST_HELD = 200_000
 _FEW = MAX_NAMED // _MOST_HELD
@@ -123,9 +123,9 @@ class SettleHandler(NamedTuple):
 
     Attributes:
         tally: the records acked and released so far.
-        generation: of the group, for the metadata of a FencedError.
+        generation: the group's generation, for the metadata of a FencedError.
         moved: called with each partition in which a lease ended.
-        fence: the fence under which the log takes what is settled in a partition.
+        fence: returns the fence that a SettleOp must name for a partition.
         level: returns the feature level of the log.
     """
 
@@ -147,7 +147,8 @@ class SettleHandler(NamedTuple):
             InvalidArgumentError: the message is too long, and nothing of it is done; or it is
                 malformed, and the parts before are done.
         """
-        # Lists: each walk through a repeated field makes its messages anew, and ends with an exception.
+        # Lists are faster, because each iteration of a repeated field rebuilds its messages and raises an
+        # exception at the end.
         acks, nacks, extensions = message.acks[:], message.nacks[:], message.extensions[:]
         _check_length(acks + [each.of for each in extensions], len(nacks))
         session, refusals = self.session, list[bus_pb2.Refusal]()
@@ -204,14 +205,14 @@ class SettleHandler(NamedTuple):
                 self.settling.floor(flow.key, floor, self.now)
             partition.settled_by(self.session, max(end for _, end in outcome.settled))
         else:
-            self.settling.follow(flow.key, receipt)  # what is acked once more may not be durable yet
+            self.settling.follow(flow.key, receipt)  # The original of a repeated ack may not be durable yet.
         # A lease ends even if its ack settles nothing, as after a seek.
         self.moved(partition)
         return [_refusal(ack.slot, ack.lease, refused) for refused in outcome.refused]
 
     def _nack(self, nack: bus_pb2.Nack, receipt: Receipt) -> Iterable[bus_pb2.Refusal]:
         here = [(nack.offset, nack.offset + 1)]
-        # Of a newer client's kinds one thing is known: the record is not done with.
+        # An unknown kind from a newer client counts as a retry, because the record was not handled.
         kind = nack.kind if nack.kind in NACK_CAUSES else bus_pb2.NACK_KIND_RETRY
         if nack.offset < 0:
             raise _invalid("nacks.offset", "is negative")
@@ -224,7 +225,7 @@ class SettleHandler(NamedTuple):
             never = "records of an at-most-once group are settled before they are delivered"
             return _all(nack.slot, nack.lease, here, FailedPreconditionError(never))
         nacked = partition.flow.nack(self.session.holder, nack.lease, nack.offset, kind)
-        self.moved(partition)  # refused or not: what lies behind it may be void
+        self.moved(partition)  # Even a refused nack may have voided later leases.
         if nacked.refused is not None:
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
         if nacked.charge is not None:
@@ -266,7 +267,7 @@ class SettleHandler(NamedTuple):
         """Decode runs of offsets into ranges; a cumulative ack covers everything below its base.
 
         Raises:
-            InvalidArgumentError: it is malformed, or cumulative where records have no one order.
+            InvalidArgumentError: the runs are malformed, or cumulative without ordering by partition.
         """
         if not of.cumulative:
             return ranges_of(of.base, of.runs[:])

@@ -23,29 +23,24 @@ from holdfast.v1 import bus_pb2
 class GroupState:
     """Holds the definition, topics, partitions and members of a group.
 
-    Args:
-        name: of the group.
-        context: what the broker provides.
-
     Attributes:
-        generation: of its rows.
+        generation: the generation of the group's stored rows.
         defined: the group has a definition.
-        created_us: when the group was made.
-        implicit: it was defined for members that define nothing.
-        unstored: its rows that cannot be stored yet; None: all are stored.
-        topics: the topics it reads, by id.
-        holds_up_producers: one of them has a backlog limit: producers wait for stored acks then.
-        topics_seen: ids of the topics it has met.
-        missing: topics it names that are not there.
-        broken: why it cannot be read as it is defined.
-        gathering: it delivers nothing yet: a new leader waits for the members that may still work on what
-            an earlier one handed them.
+        created_us: when the group was created.
+        implicit: the group was defined for members that sent no definition.
+        unstored: the rows that cannot be stored yet, or None if all are stored.
+        topics: the topics that the group reads, by id.
+        holds_up_producers: a topic has a backlog limit, so its producers wait for stored acks.
+        topics_seen: the ids of the topics that the group has begun to read.
+        missing: the topics in the definition that do not exist.
+        broken: the error that makes the definition unusable, if any.
+        gathering: a new leader holds deliveries back until the members of the previous leader have claimed
+            their records.
         rebalance_due: owners or members may have to change.
-        throughput: records that members settle in a second.
-        outdated: the change for which ``LiveGroups`` has to rebuild it; empty: there is none.
+        throughput: the records that members settle per second.
+        outdated: the change for which ``LiveGroups`` must rebuild the group, or an empty string.
         replay: set if this is the hidden group of a named replay.
-        offer: what members that take replays are told: the replay to join, or in a hidden group that it is
-            done.
+        offer: tells members which replay to join or, in a hidden group, that the replay is done.
     """
 
     def __init__(self, name: str, context: GroupContext) -> None:
@@ -164,7 +159,7 @@ class GroupState:
             session.assignment_due = True
 
     def fence_of(self, partition: GroupPartition) -> int:
-        """Return the fence under which the log takes what is settled in a partition."""
+        """Return the fence that a SettleOp must name for a partition."""
         return partition.flow.fence if self.unstored is None else self.unstored.fence(partition.key)
 
     def keep(self, session: Session, *, keeps: bool) -> None:

@@ -1,8 +1,8 @@
 """Wakes members that wait for records one by one, as many as there is work for.
 
-A record can go to any member of a group without owners. To wake all of them for each append costs the leader
-more than to deliver it: the first takes what there is, and the others have looked in vain. So one is woken,
-the one that has waited longest. When it has found something and there may be more, it is the next one's turn.
+In a group without owners, any member can take a record. Waking all members for each append would cost more
+than the delivery, because the first takes everything. So only the longest-waiting member is woken. If it
+finds records, the next member gets a turn.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from holdfast.cluster.delivery.membership.sessions import Session
 class Turns:
     """Tracks the streams that wait for records, and whose turn it is to fetch.
 
-    A stream that is woken looks at once, or passes its turn on before it does anything that may take long.
+    A stream that is woken fetches at once, or passes its turn on before it does anything that may take long.
     """
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
-        #: Streams that wait, the longest first, and the round in which each began to: it has looked since.
+        #: The waiting streams, oldest first, each with the round in which it last looked for records.
         self._waiting: dict[Session, int] = {}
         self._round = 0
         self._called: Session | None = None
@@ -61,7 +61,7 @@ class Turns:
             return
         for session, looked in self._waiting.items():
             if looked == self._round:
-                return  # and so have all behind it
+                return  # This stream and all later ones have already looked in this round.
             if session.willing and session.holder.takes:
                 self._called = session
                 del self._waiting[session]

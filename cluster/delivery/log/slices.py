@@ -40,7 +40,7 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
 
     row: IndexRow
     first: int
-    last: int  # inclusive
+    last: int  # This offset is included.
     data: bytes
     #: The rows of the batches that were joined; empty if the slice is of one batch.
     joined: Sequence[IndexRow] = ()

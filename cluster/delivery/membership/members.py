@@ -22,12 +22,12 @@ class Seat:
     """Holds a member's place in the group, which outlives its stream.
 
     Attributes:
-        session: its stream; None: it is away.
+        session: the member's stream, or None while the member is away.
         ghost: the stream that ended last, as long as its leases are kept for a reconnect.
         away_since: when the stream ended, or this leader began.
-        waited: it has been away so long that nothing is kept for it but its seat.
-        over: it left and is not static, or its grace is over: the seat goes with the next change.
-        inherited: an earlier leader stored it, so the member may have valid leases of that leader.
+        waited: the member has been away too long to reclaim its records, and keeps only its seat.
+        over: the next change removes the seat, because a non-static member left or the grace period ended.
+        inherited: an earlier leader stored the seat, so the member may have valid leases of that leader.
     """
 
     member: str
@@ -50,7 +50,7 @@ class Members:
     """
 
     def __init__(self, rejoin: float) -> None:
-        self.sessions: dict[str, Session] = {}  # by member; the newest stream of each
+        self.sessions: dict[str, Session] = {}  # Each member's newest stream is kept, by member id.
         self.seats: dict[str, Seat] = {}
         self._rejoin = rejoin
         self._away: dict[str, Seat] = {}
@@ -77,8 +77,8 @@ class Members:
         """Register a member's new stream.
 
         Returns:
-            The stream of the same member it takes the place of, still live or one
-            whose records are kept; and whether it has a seat.
+            The member's previous stream, if that is open or still holds leases, and whether the member has a
+                seat.
         """
         member = session.member
         earlier = self.sessions.pop(member, None)
@@ -95,8 +95,8 @@ class Members:
         """Unregister a stream that ended, and mark its member as away.
 
         Returns:
-            True: its leases are kept for a reconnect. False: they are not, because
-            it left, had no seat, or its member has another stream.
+            Whether the leases are kept for a reconnect. They are not if the member left, had no seat, or has
+                another stream.
         """
         member = session.member
         if self.sessions.get(member) is not session:
@@ -106,7 +106,7 @@ class Members:
         if seat is None:
             return False
         seat.session = None
-        if session.welcomed:  # otherwise the member never counted as back
+        if session.welcomed:  # A member that was not welcomed never counted as back.
             seat.away_since = now
         # A static member keeps its seat after an orderly stop, which is taken for a restart.
         seat.waited, seat.over = orderly, orderly and not seat.fixed

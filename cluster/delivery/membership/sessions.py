@@ -22,27 +22,26 @@ MAX_WAITING = 1_024
 class Session:
     """Tracks one stream of a member.
 
-    ``notify`` is called when there may be something to send: it must only set a flag or an event.
+    ``notify`` is called when there may be something to send. It must only set a flag or an event.
 
     Attributes:
-        id: of the stream, for Transact; never used twice.
-        in_turn: its driver reports when it waits, and appends wake no more such streams than there is
-            work for; see ``turns``.
-        holder: the owner of its leases.
-        renewed: the time of its last message, from which its leases time out.
-        silent: its leases timed out: it is sent no records until its next message.
-        blameless: none of its records is charged an attempt when it ends.
-        paused: it asked for no records; ``breaker_is_open`` is set if it gave that reason.
-        leaving: it is sent no more records, and ends once its acks and nacks are settled.
-        unsettled: messages of it that are not settled yet.
-        welcomed: it has been told that it is a member.
-        assignment_due: its partitions have changed since it was told.
+        id: names the stream in Transact calls, and is never reused.
+        in_turn: the stream reports when it waits, so that appends wake it only if needed; see ``turns``.
+        holder: the owner of the stream's leases.
+        renewed: the time of the member's last message, from which its leases time out.
+        silent: the leases have timed out, so the member gets no records until its next message.
+        blameless: no record is charged an attempt when the stream ends.
+        paused: the member asked for no records. ``breaker_is_open`` is set if it gave that reason.
+        leaving: the stream gets no more records, and ends once its acks and nacks are durable.
+        unsettled: the number of the member's Settles that are not answered yet.
+        welcomed: the Welcome has been queued.
+        assignment_due: the member's partitions have changed since its last Assignment.
         earlier: the member's previous stream, until it is decided which of its leases carry over.
-        committed: floors that became durable since it was told.
-        standing: paused partitions and the reasons, as it was last told.
-        confirmed: numbers of its Settles that became durable since it was told, nothing of them refused.
-        offer: the named replay that it was last told of; None: it has been told nothing yet.
-        ended: why the stream must end; None: it goes on.
+        committed: the committed offsets that the member has yet to be sent.
+        standing: the paused partitions and their reasons, as last sent to the member.
+        confirmed: the numbers of durable Settles without refusals that the member has yet to be sent.
+        offer: the last offer of a named replay that was sent, if any.
+        ended: the error with which the stream must end, if any.
     """
 
     def __init__(

@@ -23,7 +23,7 @@ from holdfast.v1 import bus_pb2
 #: A record that one session releases this often counts as failed; otherwise it would circle for ever.
 MOST_RELEASES = 100
 
-#: Stretches of one run that are refused one by one; further ones are refused as one.
+#: A run of offsets gets at most this many refusals. The last one covers the rest of the run.
 MOST_REFUSED = 4
 
 #: Gives the batch that holds a record; it may raise DamagedRowError.
@@ -34,7 +34,7 @@ class Flow(FlowRows):
     """Tracks one partition of a group; ``open_flow`` picks the subclass for the group's ordering."""
 
     def due_us(self, offset: int | None) -> int:
-        """Return when a failed record is due; any other never is."""
+        """Return when a failed record is due, or ``NEVER_US`` for any other offset."""
         return NEVER_US if offset is None or (row := self.retrying.get(offset)) is None else row.due_us
 
     def retry_due_us(self, stamp_us: int) -> int:
@@ -146,9 +146,9 @@ class Flow(FlowRows):
         """End the leases of ``holder``, and charge the suspects that ``suspects_of`` chose.
 
         Args:
-            suspects: records charged; all others are handed out again free of charge.
+            suspects: the offsets to charge. All other records are delivered again without a charge.
             now: keep the leases that were extended beyond this time; None: keep none.
-            through: only leases up to this one, see ``Ages.over``; None: all.
+            through: the highest lease number to end (see ``Ages.over``), or None for all leases.
 
         Returns:
             The charges to propose.
@@ -193,12 +193,12 @@ class Flow(FlowRows):
     ) -> list[Range]:
         """Lease claimed records to a reconnected member, under lease 0; return the ranges that it keeps.
 
-        It keeps the records of its previous stream, and those that nobody has been sent since.
+        The member keeps the records of its previous stream, and those that nobody has been sent since.
 
         Args:
-            ranges: below the end of the log; see ``scheduler.take_up``, which sees to that.
-            new: those of them that the cursor has not come to, ascending; and their ``queue_id_of``.
-            before: its stream before, when this leader knew it.
+            ranges: the claimed offsets, which ``scheduler.take_up`` has clipped to the end of the log.
+            new: the key queue id of each claimed offset that the cursor has not reached, in ascending order.
+            before: the holder of the member's previous stream, if this leader knew it.
         """
         kept: list[Range] = []
         self.rewritten_at = 0  # The claims may be of records that were removed since.
@@ -343,7 +343,7 @@ class Flow(FlowRows):
 
     def _is_ghost(self, it: Lease) -> bool:
         """Tell whether a lease only holds its queue: its records are settled, or it predates a seek."""
-        if it.end == it.first + 1:  # fast path: ordered by key, every lease is of one record
+        if it.end == it.first + 1:  # With ordering by key, every lease takes this fast path.
             return it.first in self.window
         return self.window.next_open(it.first) >= it.end
 
@@ -442,7 +442,7 @@ def suspects_of(holder: Holder, flows: Iterable[Flow]) -> dict[PartitionKey, set
     """
     if holder.whole_only:
         return {}
-    known = sorted(flows, key=lambda flow: (flow.topic, flow.key[1]))  # Handlers begin a delivery so.
+    known = sorted(flows, key=lambda flow: (flow.topic, flow.key[1]))  # Handlers use this order.
     held = [(number, flow.suspected(holder)) for number, flow in enumerate(known)]
     found: dict[PartitionKey, set[int]] = {}
     begun = holder.in_flight if holder.settles_whole else holder.concurrency

@@ -5,9 +5,8 @@
     floor ------------- settled bits ------------- cursor ------- end of the partition
       |  unsettled: leased | waiting, parked | deferred, returned  |  not read yet
 
-Below the cursor every unsettled offset is in exactly one of these places. At or
-above it something is known only of offsets below ``seen``: what an earlier
-leader handed out, and what members kept from it.
+Below the cursor every unsettled offset is in exactly one of these places. Between the
+cursor and ``seen`` lie records that an earlier leader delivered, and that members may have kept.
 
 This half of a flow takes stored rows and results of the log; ``flow.py`` takes the members' requests.
 """
@@ -37,7 +36,7 @@ class FlowRows(ABC):
     Args:
         key: topic id and partition.
         topic: the topic's name.
-        definition: of the group; see ``redefine``.
+        definition: the group's definition; see ``redefine``.
     """
 
     leases: Leases
@@ -53,9 +52,9 @@ class FlowRows(ABC):
         self.durable = 0
         self.window = Settled()
         self.retrying = Retrying()
-        #: The first offset never looked at.
+        #: The first offset that the flow has not read.
         self.cursor = 0
-        #: Nothing at all is known of offsets from here on; never below the cursor.
+        #: The flow tracks no record from this offset on. The value is never below the cursor.
         self.seen = 0
         #: A named replay has settled records far ahead. ``seen`` passes them only in ``notice_gaps``, because
         #: records below ``seen`` take more work and are exempt from ``max_retrying``.
@@ -166,7 +165,7 @@ class FlowRows(ABC):
         """Update a charged record's retry row from the log; use ``settled_in_log`` if the row is gone.
 
         Args:
-            queue_id: as stored; 0: the one known here.
+            queue_id: the stored id of the key queue. With 0, the id in memory is kept.
         """
         if offset in self.window:
             self._forget_row(offset)
@@ -282,7 +281,7 @@ class FlowRows(ABC):
     def retries_full(self) -> bool:
         """Tell whether so many failed records wait that no new ones are delivered.
 
-        Those below ``seen`` are not new: an earlier leader may have handed them out.
+        Records below ``seen`` are not new: an earlier leader may have handed them out.
         """
         return len(self.retrying) >= self.max_retrying and self.cursor >= self.seen
 

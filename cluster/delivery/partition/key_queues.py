@@ -32,9 +32,9 @@ class KeyQueues:
     __slots__ = ("queues", "ready", "shared", "waiting")
 
     def __init__(self) -> None:
-        #: Queues that are not free, and the offsets that wait in each, ascending. None: nothing does.
+        #: The ascending offsets that wait in each queue that is not free, or None if no offset waits.
         self.queues: dict[int, Queue | None] = {}
-        #: Queues whose first record may go out.
+        #: The queues whose first record may be delivered.
         self.ready: deque[int] = deque()
         #: Queues whose first record failed and is not leased, with that record's offset.
         self.waiting: dict[int, int] = {}
@@ -79,11 +79,11 @@ class KeyQueues:
         """Release a queue, which becomes free, ready or waiting.
 
         Args:
-            is_over: whether a record is settled; such leave the queue.
+            is_over: tells whether a record is settled. Settled records are removed from the queue.
             waits: whether a record failed, and waits until it is due.
 
         Returns:
-            The record it waits for, if it does.
+            The offset of the failed record that the queue waits for, or None.
         """
         queue = self.queues[queue_id]
         while queue and is_over(queue[0]):

@@ -31,9 +31,9 @@ class KeyedFlow(Flow):
         self.key_queues = KeyQueues()
         #: Records without a key, handed out once and given back without a failure.
         self.returned: deque[int] = deque()
-        #: Leased before a seek: such a lease settles nothing, and holds its queue.
+        #: These offsets were leased before a seek. Their leases settle nothing, but still hold their keys.
         self._ghosts: set[int] = set()
-        #: Queues held by claims of members that came back, and by nothing that was handed out here.
+        #: These queues are held only by the claims of reconnected members.
         self._claimed: set[int] = set()
         #: Claimed records whose keys are still in the archive. Any other record may have the same key, so
         #: the flow delivers nothing meanwhile.
@@ -53,7 +53,7 @@ class KeyedFlow(Flow):
             queue = key_queues.queues[key_queues.ready[0]]
             if queue and queue[0] not in self.window:
                 return queue[0]
-            self.open_queue(key_queues.ready.popleft())  # its first record was trimmed
+            self.open_queue(key_queues.ready.popleft())  # Retention removed the queue's first record.
         return None
 
     def pick_ready(
@@ -146,9 +146,9 @@ class KeyedFlow(Flow):
         """Advance the cursor through a batch: lease records whose key is free, and defer the others.
 
         Args:
-            stop: where to end, within the batch.
-            most: records to hand out.
-            room: bytes; the record that goes beyond it is the last.
+            stop: the offset within the batch at which the cursor stops.
+            most: the maximum number of records to lease.
+            room: a limit in bytes. The record that exceeds it is the last.
 
         Returns:
             The offsets handed out, and their bytes.
@@ -201,7 +201,7 @@ class KeyedFlow(Flow):
         row = self.retrying.get(offset)
         if row is None:
             return False
-        row.queue_id = queue_id  # a row of a group that had another ordering does not know it
+        row.queue_id = queue_id  # A row that was stored under another ordering lacks the id.
         self.cursor = offset + 1
         if queue_id:
             if queue_id in self.key_queues.queues:
@@ -251,7 +251,7 @@ class KeyedFlow(Flow):
         else:
             for first, end in settled:
                 self.window.add_range(first, end)
-        outcome = super().settle(holder, lease, rest)  # moves the floor, too
+        outcome = super().settle(holder, lease, rest)  # This call also advances the floor.
         return Outcome(settled + outcome.settled, outcome.refused)
 
     # -- see Flow -----------------------------------------------------------
@@ -285,7 +285,7 @@ class KeyedFlow(Flow):
             elif it.queue_id:
                 self._give_back(it)
             elif it.first >= self.cursor:
-                pass  # kept from an earlier stream: the cursor will come to it
+                pass  # The record was claimed ahead of the cursor, which will still reach it.
             elif it.first in self.retrying:
                 self._arm(it.first)
             else:

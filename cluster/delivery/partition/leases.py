@@ -1,7 +1,7 @@
 """Tracks the leases of one flow, as runs or record by record.
 
-They are the leader's alone and not in the log, as with Kafka's share groups (KIP-932). The price is the same:
-when leader and member both die, the attempt under way is not counted.
+Leases exist only in the leader's memory, as in Kafka's share groups (KIP-932). So if the leader and a member
+both die, the running attempt is not counted.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Ages:
     __slots__ = ("_marks",)
 
     def __init__(self) -> None:
-        # (last lease, its time), ascending: the leases up to it were handed out no later.
+        # Each mark covers consecutive leases, and holds (last lease, time of the first, time of the last).
         self._marks: deque[tuple[int, float, float]] = deque()
 
     def note(self, lease: int, now: float, longest: float) -> None:
@@ -64,37 +64,36 @@ class Holder:
     """
 
     id: str
-    #: Records it may still be sent.
+    #: The number of records that the member may still be sent.
     credits: int = 0
-    #: Handlers it runs at once: how many of its records may be to blame when it dies.
+    #: The member's number of parallel calls. That many records are suspects if it dies.
     concurrency: int = 1
-    #: It is sent stored batches only: a client of protocol 0.
+    #: The member speaks protocol 0, and can read only stored batches.
     whole_only: bool = False
-    #: It settles a delivery as a whole, so any record of it may be to blame when it dies.
+    #: The member settles a delivery as a whole, so all its records are suspects if it dies.
     settles_whole: bool = False
-    #: It may be sent several records of a key in one delivery.
+    #: The member may be sent several records of a key in one delivery.
     key_runs: bool = False
-    #: Its stream has ended, or it wants no more.
+    #: The member's stream has ended, or wants no more records.
     gone: bool = False
-    #: It stands for a transaction of this member: nothing but its outcome ends its leases.
+    #: If set, this holder is a transaction of that member, and only its outcome ends its leases.
     lender: Holder | None = None
 
-    # Updated by the scheduler and the flows:
-    #: Records it holds, in all flows.
+    # The scheduler and the flows update the fields below. This one counts the leased records of all flows.
     in_flight: int = 0
-    #: The lease of the last delivery; 0: none yet.
+    #: The lease number of the last delivery, or 0 before the first.
     lease: int = 0
-    #: Which of its flows is looked at first.
+    #: The index of the flow at which the next fetch begins.
     turn: int = 0
-    #: It works on a suspect, and is given nothing else.
+    #: The member is handling a suspect, and gets no other record.
     alone: bool = False
     #: A batch waits for more credits until this time; fetch again then.
     linger_until: float | None = None
     #: When deliveries were handed out, see ``Ages``.
     ages: Ages = field(default_factory=Ages)
-    #: The same for all deliveries, less exactly, to tell people which record hangs.
+    #: The approximate times of all deliveries, which let a diagnosis name a stuck record.
     handouts: HandoutTimes = field(default_factory=HandoutTimes)
-    #: Its prefetched bytes, if it limits them.
+    #: The member's prefetched bytes, if it limits them.
     load: Load = field(default_factory=Load)
     share: RetryShare = field(default_factory=RetryShare)
     suspect_turns: SuspectTurns = field(default_factory=SuspectTurns)
@@ -119,9 +118,9 @@ class Lease(NamedTuple):
     holder: Holder
     first: int
     end: int
-    lease: int  # 0: kept from an earlier stream
-    queue_id: int = 0  # of a keyed record; 0: it has a queue of its own, or queues are not by key
-    tenant: int = 0  # of groups with tenants; 0: there are none, or it is not known
+    lease: int  # Records that were claimed after a reconnection have lease 0.
+    queue_id: int = 0  # This is 0 unless the record has a key and the group is ordered by key.
+    tenant: int = 0  # This is 0 if the group has no tenants, or the tenant is unknown.
 
 
 class Leases(Protocol):

@@ -18,17 +18,17 @@ from holdfast.storage.retries import RetryRow, State
 class Retry(msgspec.Struct):
     """Describes one failed, unsettled record. Times are microseconds on the stamp clock."""
 
-    attempts: int  # charged so far, as the log has it
+    attempts: int  # Only attempts that the log has stored are counted.
     state: State
     due_us: int
-    queue_id: int = 0  # hash of its key; 0: it has a queue of its own
-    #: It has a row; else it has only been charged so far.
+    queue_id: int = 0  # This is the key's hash, or 0 if the record shares no queue.
+    #: The record has a stored retry row. This is false while its first charge is pending.
     stored: bool = True
-    #: A change of its row is being proposed: it waits for the result.
+    #: The record waits for the result of a proposed change to its row.
     charged: bool = False
-    #: It is first in its queue and nobody works on it: it goes out when it is due.
+    #: The record is first in its queue and not leased, so it is delivered when it is due.
     armed: bool = False
-    #: Its tenant, in groups with tenants.
+    #: The record's tenant, in groups with tenants.
     tenant: int = 0
 
     @property
@@ -46,8 +46,7 @@ class Retrying:
     Stale heap entries are skipped when they come up, and swept out once they are the majority.
 
     Args:
-        max_attempts: of the group's definition: records with as many are never
-            handed out again, see ``exhausted``.
+        max_attempts: the group's limit. A record that reaches it is not delivered again; see ``exhausted``.
     """
 
     __slots__ = ("_armed", "_offsets", "_parks", "_rows", "_suspects", "max_attempts")
@@ -55,8 +54,8 @@ class Retrying:
     def __init__(self, max_attempts: int = 0) -> None:
         self.max_attempts = max_attempts
         self._rows: dict[int, Retry] = {}
-        self._offsets: list[int] = []  # of the rows, ascending
-        self._armed: list[tuple[int, int]] = []  # (due, offset)
+        self._offsets: list[int] = []  # The keys of `_rows` are kept sorted here.
+        self._armed: list[tuple[int, int]] = []  # Each heap holds (due time, offset).
         self._suspects: list[tuple[int, int]] = []
         self._parks: list[tuple[int, int]] = []
 

@@ -164,4 +164,4 @@ class Settled:
             del self._chunks[chunk]
         bits = self._chunks.get(low)
         if bits is not None and not bits >> floor % CHUNK_BITS:
-            del self._chunks[low]  # it has no bit above the floor
+            del self._chunks[low]  # The chunk has no bit above the floor.

@@ -49,11 +49,11 @@ class Charge:
     error: str = ""
     delay_ms: int | None = None
     receipt: Receipt | None = None
-    #: The version of its row when the operation was built.
+    #: The version of the record's retry row when the operation was built.
     before: object = None
-    #: It made a dead letter when it was last checked.
+    #: The charge made a dead letter when it was last checked.
     dead: bool = False
-    #: For telemetry and the log, of a record that dies.
+    #: Describes the dead letter for telemetry and the broker's log.
     death: DeadRecord | None = None
     #: The filter failed on the record. The charge is never undone, because the record would be delivered.
     by_filter: bool = False

@@ -1,12 +1,12 @@
 """Batches a group's acks and failures into log entries, with one SettleOp in flight at a time.
 
-Knows no lease and reads no row. It queues settled offsets, floors and charges
+This module knows no leases and reads no rows. It queues settled offsets, floors and charges
 (one failure, expiry, loss or park of one record each). ``collect`` takes as many as one
 operation may hold; the caller reports the outcome with exactly one of
 
-* ``settled``: applied. Everything in it is durable.
-* ``failed``: nothing of it was done. It is queued again, after a pause.
-* ``reconcile``: rows read since the outcome was decided show what it was. Offsets are
+* ``settled``: the operation was applied, and everything in it is durable.
+* ``failed``: the operation was not applied. Its changes are queued again after a pause.
+* ``reconcile``: the outcome was unknown, and the reloaded rows now show it. Offsets are
   queued again, which is harmless. A charge may not be made twice: it is queued again only when its
   record's row is as it was when the operation was made.
 """
@@ -33,8 +33,9 @@ from holdfast.v1 import log_pb2
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
-#: Acks that nobody waits for get one operation in so many delays. An entry costs three brokers as much as
-#: it does to deliver a few hundred records. All groups use the same times, so that they share the entry.
+#: Acks that nobody waits for get one operation per this many settle delays. An entry costs three brokers as
+#: much as it does to deliver a few hundred records. All groups use the same times, so that they share the
+#: entry.
 SPACING = 10
 
 #: Pauses after a failure, in seconds: the first, and the longest of those that double from it.
@@ -43,7 +44,7 @@ LONGEST_PAUSE = 1.0
 #: A dead letter whose record is being fetched from the archive is tried again after so many seconds.
 _FETCH_PAUSE = 0.05
 
-#: Kept with a record that could not become a dead letter.
+#: This error is stored with a record that is parked because it could not become a dead letter.
 GONE = "the dead-letter topic is gone"
 
 
@@ -53,12 +54,11 @@ class DeadLetter(NamedTuple):
     append: log_pb2.AppendOp
     batch: bytes
     death: DeadRecord | None = None
-    erased_at: int = 0  # of the snapshot in which the record was read; see SettleOp
+    erased_at: int = 0  # This comes from the snapshot in which the record was read; see SettleOp.
 
 
-#: The dead letter a charge makes of its record; None when the record lives on. Raises
-#: UnknownTopicError when it should die and its topic of dead letters is gone, DamagedRowError when it
-#: cannot be read now.
+#: Returns a charged record's dead letter, or None if the charge makes none. Raises UnknownTopicError if the
+#: dead-letter topic is missing, and DamagedRowError if the record cannot be read now.
 MakeLetter = Callable[[Charge], DeadLetter | None]
 
 #: Returns a value that tells one version of a record's retry row from another.
@@ -72,8 +72,8 @@ class Settlement:
     op: bytes
     portions: dict[PartitionKey, Portion]
     charges: list[Charge]
-    began: float  # when its oldest change was queued
-    has_letters: bool  # it holds dead letters
+    began: float  # The oldest change was queued at this time.
+    has_letters: bool  # The operation contains dead letters.
 
     def concerns(self, key: PartitionKey) -> bool:
         """Tell whether the operation changes a partition."""
@@ -84,10 +84,10 @@ class Settling:
     """Queues one group's acks and charges, and builds operations from them.
 
     Args:
-        group: its name.
+        group: the group's name.
         limits: bounds of one operation.
         delay: how long the oldest change waits for others to share its operation, in seconds.
-        short: the same where somebody waits for it; no longer than ``delay``.
+        short: the delay for changes that a caller waits for. It is capped at ``delay``.
     """
 
     def __init__(self, group: str, limits: StateLimits, delay: float, short: float) -> None:
@@ -103,15 +103,15 @@ class Settling:
         self._hurried = False
         self._portions: dict[PartitionKey, Portion] = {}
         self._charges: list[Charge] = []
-        self._chunks = 0  # about how many wait
-        self.waiting_since: float | None = None  # when the oldest change was queued
-        self._may_wait = False  # nobody waits for any of it
+        self._chunks = 0  # This estimates the number of queued chunks.
+        self.waiting_since: float | None = None  # The oldest change was queued at this time.
+        self._may_wait = False  # If true, no caller waits for the queued changes.
         self._spaced_until = 0.0
         self._pause = FIRST_PAUSE
         self._not_before = 0.0
         self._no_room_until = 0.0
         self._no_charges_until = 0.0
-        self._held = 0  # charges that wait for room, or for their records to be repaired
+        self._held = 0  # This many charges wait for disk space, or for their records' repair.
         self._cold = 0  # The charges whose records are being fetched from the archive.
 
     # -- queued changes -----------------------------------------------------
@@ -271,7 +271,7 @@ class Settling:
         """Build the next operation from as many queued changes as fit; None if none may be sent now.
 
         Args:
-            fence: of a partition's owner; 0: it has none.
+            fence: returns the fence of a partition's owner, or 0 if it has no owner.
             skip: partitions whose owner is about to change.
             make_letter: makes dead letters.
             row: returns the version of a record's retry row.
@@ -314,7 +314,7 @@ class Settling:
         return self.in_flight
 
     def _take_portions(self, skip: Container[PartitionKey], others: int) -> dict[PartitionKey, Portion]:
-        left = self._limits.max_settle_runs - others  # a partition counts as one at least
+        left = self._limits.max_settle_runs - others  # Each partition counts as at least one run.
         taken: dict[PartitionKey, Portion] = {}
         for key in [key for key in self._portions if key not in skip]:
             if left <= 0:
@@ -342,7 +342,7 @@ class Settling:
                 kept.append(charge)
                 continue
             if charge.dead and now < self._no_room_until:
-                self._held += 1  # its letter would be made in vain, with every operation until then
+                self._held += 1  # Otherwise every operation would build this dead letter in vain.
                 kept.append(charge)
                 continue
             try:
@@ -396,7 +396,7 @@ class Settling:
         """Queue the changes of an operation that was not applied again, with a backoff.
 
         Args:
-            no_room: on the disk, for its dead letters or else its charges. They wait, and acks go on.
+            no_room: the disks are full. The dead letters wait, or else the charges, while acks continue.
         """
         it = self._end()
         self._want_again(it.portions, it.charges, it.began)
