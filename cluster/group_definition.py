@@ -6,7 +6,7 @@ All arithmetic uses integers, so that the state machine and the leader get ident
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from fnmatch import translate
 from functools import lru_cache
@@ -19,6 +19,10 @@ from msgspec.structs import replace
 from holdfast.cluster.names import MAX_NAME, check_name
 from holdfast.conditions import Condition
 from holdfast.errors import GroupConflictError, InvalidArgumentError
+from holdfast.settings.group_rules import unacked_limits
+from holdfast.settings.groups import DEFAULT_UNACKED, GROUP_SETTINGS, MAX_UNACKED_FAR
+from holdfast.settings.units import Rate
+from holdfast.settings.wire import read_field, write_field
 from holdfast.v1 import bus_pb2
 
 _E = TypeVar("_E", bound=IntEnum)
@@ -28,9 +32,6 @@ MAX_TOPICS = 64
 MAX_PATTERNS = 8
 #: The value of ``fair_by`` that makes each key a tenant. Any other value names a header.
 BY_KEY = "key"
-#: How far a group with tenants or a filter may read ahead of a partition's first unsettled record.
-MAX_UNACKED_FAR = 1_000_000
-_DEFAULT_UNACKED = 50_000
 #: Characters of a filter. Applying an entry checks only this, so that no rule depends on the parser.
 _MAX_WHERE = 2_048
 _MAX_HEADER_NAME = 256
@@ -53,6 +54,10 @@ class Ordering(IntEnum):
     NONE = bus_pb2.ORDERING_NONE
 
 
+def _default(name: str) -> int:
+    return int(GROUP_SETTINGS[name].to_wire(GROUP_SETTINGS[name].default))
+
+
 class Definition(msgspec.Struct, frozen=True, kw_only=True):
     """A group's definition, complete and checked. Times in milliseconds but for ``start_us``."""
 
@@ -62,17 +67,17 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     semantics: Semantics = Semantics.AT_LEAST_ONCE
     ordering: Ordering = Ordering.PARTITION
     max_attempts: int = 0  # 0: no end
-    initial_ms: int = 1_000
-    max_ms: int = 60_000
-    multiplier_milli: int = 2_000
-    jitter_permille: int = 100
-    ack_timeout_ms: int = 30_000
+    initial_ms: int = _default("retry.initial")
+    max_ms: int = _default("retry.maximum")
+    multiplier_milli: int = _default("retry.multiplier")
+    jitter_permille: int = _default("retry.jitter")
+    ack_timeout_ms: int = _default("ack_timeout")
     dead_letter_topic: str = ""
     start_latest: bool = False
     start_us: int | None = None  # a time; None: earliest, or latest
     start_cut: tuple[bytes, int] | None = None  # history and log index
-    max_unacked: int = _DEFAULT_UNACKED
-    max_retrying: int = 4_096
+    max_unacked: int = DEFAULT_UNACKED
+    max_retrying: int = _default("max_retrying")
     max_lease_ms: int = 0  # 0: no bound
     fair_by: str = ""  # empty: records are handed out as they come
     tenant_rate: int = 0  # records in ``tenant_rate_seconds``; 0: no limit
@@ -87,7 +92,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
 
         Settled records count only towards a ``max_unacked`` below the default, which asks for a short window.
         """
-        return self.max_unacked if self.max_unacked < _DEFAULT_UNACKED else MAX_UNACKED_FAR
+        return self.max_unacked if self.max_unacked < DEFAULT_UNACKED else MAX_UNACKED_FAR
 
     def reads(self, topic: str) -> bool:
         """Tell whether the group reads the topic of this name."""
@@ -98,43 +103,23 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         return set(other.topics) <= set(self.topics) and set(other.patterns) <= set(self.patterns)
 
 
-class _Bounded(msgspec.Struct, frozen=True):
-    """A number of the definition: its attribute, which names its field, and its bounds."""
-
-    attribute: str
-    low: int
-    high: int
-    in_retry: bool = False
-
-    @property
-    def field(self) -> str:
-        return f"retry.{self.attribute}" if self.in_retry else self.attribute
-
-
-_NUMBERS = (
-    _Bounded("max_attempts", 0, 1_000, in_retry=True),
-    _Bounded("initial_ms", 0, 7 * DAY_MS, in_retry=True),
-    _Bounded("max_ms", 0, 7 * DAY_MS, in_retry=True),
-    _Bounded("multiplier_milli", 1_000, 10_000, in_retry=True),
-    _Bounded("jitter_permille", 0, 1_000, in_retry=True),
-    # The heartbeat interval is a third of this timeout. A shorter one would be dominated by network jitter.
-    _Bounded("ack_timeout_ms", 5_000, DAY_MS),
-    _Bounded("max_unacked", 1, 200_000),
-    _Bounded("max_retrying", 1, 16_384),
-    _Bounded("max_lease_ms", 0, 7 * DAY_MS),
-)
-
-
-#: Limits of each tenant: absent from messages unless they are set.
-_LIMITS = (
-    _Bounded("tenant_rate", 1, 1_000_000),
-    _Bounded("tenant_rate_seconds", 1, DAY_MS // 1_000),
-    _Bounded("tenant_concurrency", 1, 100_000),
-)
-
-
+_SETTINGS = {each.field.removesuffix(".patterns"): each for each in GROUP_SETTINGS.values()}
+_NUMBERS = {field: each for field, each in _SETTINGS.items() if each.bounds}
+_FIRST_NUMBERS = [field for field, each in _NUMBERS.items() if not each.feature]
+#: The bounds of each number. A refusal is a replicated result, so the order of the checks must stay.
+_BOUNDS = {
+    **{field: _NUMBERS[field].wire_bounds for field in _FIRST_NUMBERS},
+    "tenant_rate": (1, Rate.MAX_RECORDS),
+    "tenant_rate_seconds": (1, Rate.MAX_SECONDS),
+    **{field: each.wire_bounds for field, each in _NUMBERS.items() if each.feature},
+}
 #: These fields never change, because records in flight and retry rows would change their meaning.
-_FIXED = ("semantics", "ordering")
+_FIXED = tuple(field for field, each in _SETTINGS.items() if each.fixed)
+#: A conflict names the first of these fields that differs.
+_COMPARED = (
+    *(*_FIXED, "topics", "patterns", "exclude", "where", *_FIRST_NUMBERS),
+    *("dead_letter_topic", "dead_letter_filter_errors", *_SETTINGS),
+)
 
 
 def check(message: bus_pb2.GroupDefinition) -> Definition:
@@ -221,29 +206,14 @@ def sources_of(message: bus_pb2.GroupDefinition) -> Definition:
 
 def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
     """Convert a definition to the complete message that is stored and sent to members."""
-    message = bus_pb2.GroupDefinition(
-        topics=definition.topics,
-        patterns=definition.patterns,
-        semantics=int(definition.semantics),  # type: ignore[arg-type]
-        ordering=int(definition.ordering),  # type: ignore[arg-type]
-        dead_letter_topic=definition.dead_letter_topic,
-    )
-    for number in _NUMBERS:
-        holder = message.retry if number.in_retry else message
-        setattr(holder, number.attribute, getattr(definition, number.attribute))
-    if definition.exclude:
-        message.exclude.patterns.extend(definition.exclude)
-    if definition.fair_by:
-        message.fair_by = definition.fair_by
+    message = bus_pb2.GroupDefinition()
+    for field, setting in _SETTINGS.items():
+        value = None if field == "start" else getattr(definition, _attribute(field))
+        # A later setting is absent while it is off, so that lower feature levels store the same bytes.
+        if value is not None and (value or not setting.feature):
+            write_field(message, setting.field, value)
     if definition.tenant_rate:
-        message.tenant_rate = definition.tenant_rate
         message.tenant_rate_seconds = definition.tenant_rate_seconds
-    if definition.tenant_concurrency:
-        message.tenant_concurrency = definition.tenant_concurrency
-    if definition.where:
-        message.where = definition.where
-    if definition.dead_letter_filter_errors:
-        message.dead_letter_filter_errors = True
     if definition.start_us is not None:
         message.start.time_us = definition.start_us
     elif definition.start_cut is not None:
@@ -274,25 +244,21 @@ def conflict(
         wanted = replace(wanted, topics=has.topics, patterns=has.patterns, exclude=has.exclude)
     elif has.dead_letter_topic in has.exclude:
         wanted = replace(wanted, exclude=_distinct((*wanted.exclude, has.dead_letter_topic)))
-    for field, differs in _COMPARED:
-        compared = field in _FIXED or not fixed_only
-        if compared and _is_set(asked, field) and differs(wanted, has):
-            return conflict_of(field, wanted, has)
-    return None
+    named = [field for field in (_FIXED if fixed_only else _COMPARED) if read_field(asked, field) is not None]
+    return difference(wanted, has, named)
 
 
 def fixed_conflict(wanted: Definition, has: Definition) -> GroupConflictError | None:
     """Return the error for a redefinition that changes semantics or ordering, or None."""
-    for field in _FIXED:
-        if getattr(wanted, field) != getattr(has, field):
-            return conflict_of(field, wanted, has)
-    return None
+    return difference(wanted, has, _FIXED)
 
 
-def difference(wanted: Definition, has: Definition) -> GroupConflictError | None:
+def difference(
+    wanted: Definition, has: Definition, fields: Iterable[str] = _COMPARED
+) -> GroupConflictError | None:
     """Return an error that names the first differing field, or None if the definitions are equal."""
-    for field, differs in _COMPARED:
-        if differs(wanted, has):
+    for field in fields:
+        if _value(wanted, field) != _value(has, field):
             return conflict_of(field, wanted, has)
     return None
 
@@ -354,33 +320,23 @@ def _parse(message: bus_pb2.GroupDefinition) -> Definition:
         "exclude": _exclude(message),
         "semantics": _member(Semantics, message.semantics, "semantics") or Semantics.AT_LEAST_ONCE,
         "ordering": _member(Ordering, message.ordering, "ordering") or Ordering.PARTITION,
-        "dead_letter_filter_errors": message.dead_letter_filter_errors,
     }
-    if message.fair_by:
-        found["fair_by"] = _tenant(message.fair_by)
-    if message.where:
-        if len(message.where) > _MAX_WHERE:
-            raise _invalid("where", f"has {len(message.where)} characters: up to {_MAX_WHERE} are allowed")
-        found["where"] = message.where
-    reads_far = bool(message.fair_by or message.where)
-    if reads_far:
-        found["max_unacked"] = MAX_UNACKED_FAR
-    for number in (*_NUMBERS, *_LIMITS):
-        holder = message.retry if number.in_retry else message
-        if holder.HasField(number.attribute):
-            value = getattr(holder, number.attribute)
-            high = number.high
-            if number.attribute == "max_unacked" and reads_far:
-                high = MAX_UNACKED_FAR
-            if not number.low <= value <= high:
-                more = "; for no limit leave it out" if number in _LIMITS and not value else ""
-                raise _invalid(number.field, f"is {value}: {number.low} to {high} are allowed{more}")
-            found[number.attribute] = value
-    if message.HasField("dead_letter_topic") and message.dead_letter_topic:
-        name = check_name(message.dead_letter_topic, what="topic", field="dead_letter_topic")
-        found["dead_letter_topic"] = name
-    found |= _start(message)
-    return Definition(**found)
+    if len(message.fair_by.encode()) > _MAX_HEADER_NAME:
+        raise _invalid("fair_by", f"has more than {_MAX_HEADER_NAME} bytes, the maximum for a header's name")
+    if len(message.where) > _MAX_WHERE:
+        raise _invalid("where", f"has {len(message.where)} characters: up to {_MAX_WHERE} are allowed")
+    found["max_unacked"], most_unacked = unacked_limits(message)
+    for field, (low, high) in (_BOUNDS | {"max_unacked": (1, most_unacked)}).items():
+        if (value := read_field(message, field)) is not None:
+            if not low <= value <= high:
+                more = "; for no limit leave it out" if field.startswith("tenant_") and not value else ""
+                raise _invalid(field, f"is {value}: {low} to {high} are allowed{more}")
+            found[_attribute(field)] = value
+    if message.dead_letter_topic:
+        check_name(message.dead_letter_topic, what="topic", field="dead_letter_topic")
+    for field in _SETTINGS.keys() - {*found, *_BOUNDS, "start"}:
+        found[field] = getattr(message, field)
+    return Definition(**found, **_start(message))
 
 
 def fits_pattern(topic: str, pattern: str) -> bool:
@@ -440,12 +396,6 @@ def _checked_patterns(patterns: Sequence[str], field: str, limit: int) -> tuple[
         if _PATTERN.fullmatch(pattern) is None:
             raise _invalid(field, f"hold {pattern[:64]!r}: characters of topic names, * and ? are allowed")
     return _distinct(patterns)
-
-
-def _tenant(name: str) -> str:
-    if len(name.encode()) > _MAX_HEADER_NAME:
-        raise _invalid("fair_by", f"has more than {_MAX_HEADER_NAME} bytes, the maximum for a header's name")
-    return name
 
 
 def _distinct(names: Iterable[str]) -> tuple[str, ...]:
@@ -520,43 +470,16 @@ def _check_tenants(d: Definition) -> None:
             raise _invalid(field, "needs fair_by, which says what a tenant is: key, or the name of a header")
 
 
-def _differs(attribute: str) -> Callable[[Definition, Definition], bool]:
-    return lambda a, b: bool(getattr(a, attribute) != getattr(b, attribute))
+def _attribute(field: str) -> str:
+    return field.rpartition(".")[2]
 
 
-def _starts_differ(a: Definition, b: Definition) -> bool:
-    return (a.start_latest, a.start_us, a.start_cut) != (b.start_latest, b.start_us, b.start_cut)
-
-
-def _rates_differ(a: Definition, b: Definition) -> bool:
-    return (a.tenant_rate, a.tenant_rate_seconds) != (b.tenant_rate, b.tenant_rate_seconds)
-
-
-_COMPARED: tuple[tuple[str, Callable[[Definition, Definition], bool]], ...] = (
-    ("semantics", _differs("semantics")),
-    ("ordering", _differs("ordering")),
-    ("topics", _differs("topics")),
-    ("patterns", _differs("patterns")),
-    ("exclude", _differs("exclude")),
-    ("where", _differs("where")),
-    *((number.field, _differs(number.attribute)) for number in _NUMBERS),
-    ("dead_letter_topic", _differs("dead_letter_topic")),
-    ("dead_letter_filter_errors", _differs("dead_letter_filter_errors")),
-    ("start", _starts_differ),
-    ("fair_by", _differs("fair_by")),
-    ("tenant_rate", _rates_differ),
-    ("tenant_concurrency", _differs("tenant_concurrency")),
-)
-
-
-def _is_set(message: bus_pb2.GroupDefinition, field: str) -> bool:
-    holder: Any = message
-    *path, last = field.split(".")
-    for name in path:
-        holder = getattr(holder, name)
-    if last in ("topics", "patterns", "semantics", "ordering"):
-        return bool(getattr(holder, last))
-    return bool(holder.HasField(last))
+def _value(definition: Definition, field: str) -> object:
+    if field == "start":
+        return definition.start_latest, definition.start_us, definition.start_cut
+    if field == "tenant_rate":
+        return definition.tenant_rate, definition.tenant_rate_seconds
+    return getattr(definition, _attribute(field))
 
 
 def _filter_shown(definition: Definition) -> str:
@@ -572,7 +495,7 @@ def _shown(definition: Definition, field: str) -> str:
         return "latest" if definition.start_latest else "earliest"
     if field == "tenant_rate" and definition.tenant_rate:
         return f"{definition.tenant_rate} in {definition.tenant_rate_seconds} s"
-    value = getattr(definition, field.rpartition(".")[2])
+    value = getattr(definition, _attribute(field))
     if field.startswith(("fair_by", "tenant_", "where", "exclude")) and not value:
         return "none"
     if isinstance(value, IntEnum):

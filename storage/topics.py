@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from typing import Any
 
 import msgspec
 
@@ -22,15 +23,14 @@ _U32 = struct.Struct(">I")
 _ROW = struct.Struct(">IIqqq")
 _TTL = struct.Struct(">q")
 _PRIORITY = struct.Struct(">B")
-_COMPACTION = struct.Struct(">qq")
-#: Set in the priority's byte if the settings of compaction follow it. From feature level 4 on.
-_HAS_COMPACTION = 0x80
-#: Set in the same byte if the revision of a schema follows next. From feature level 5 on.
-_HAS_SCHEMA = 0x40
-_REVISION = struct.Struct(">Q")
-#: Set in the same byte if the age for the archive follows next. From feature level 5 on.
-_HAS_ARCHIVE = 0x20
-_AGE = struct.Struct(">q")
+#: Each of these bits in the priority's byte says that some fields follow, in this order.
+_OPTIONAL = (
+    (0x80, struct.Struct(">qq"), ("compact_after_ms", "tombstone_ttl_ms")),
+    (0x40, struct.Struct(">Q"), ("schema_revision",)),
+    (0x20, struct.Struct(">q"), ("archive_after_ms",)),
+)
+#: This bit says that the length and the bytes of ``more_limits`` follow next.
+_HAS_MORE = 0x10
 _END_OF_NAME = b"\0"
 _NEXT = b"x"
 _IDS = (b"i", b"j")
@@ -56,6 +56,7 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     tombstone_ttl_ms: int = 0
     schema_revision: int = 0  # the log index of the schema's last change; 0: no schema
     archive_after_ms: int = 0  # With 0, no further records move to the archive.
+    more_limits: bytes = b""  # A serialized ``TopicLimits`` with the settings that have no attribute here.
 
 
 def read(r: Reader, topic_id: int) -> TopicRow | None:
@@ -171,15 +172,13 @@ def note_deleted(w: Writer, name: str, index: int, records: int) -> None:
 
 def _pack_later(row: TopicRow) -> bytes:
     flags, optional = row.priority, b""
-    if row.compact_after_ms or row.tombstone_ttl_ms:
-        flags |= _HAS_COMPACTION
-        optional += _COMPACTION.pack(row.compact_after_ms, row.tombstone_ttl_ms)
-    if row.schema_revision:
-        flags |= _HAS_SCHEMA
-        optional += _REVISION.pack(row.schema_revision)
-    if row.archive_after_ms:
-        flags |= _HAS_ARCHIVE
-        optional += _AGE.pack(row.archive_after_ms)
+    for bit, layout, names in _OPTIONAL:
+        if any(values := [getattr(row, name) for name in names]):
+            flags |= bit
+            optional += layout.pack(*values)
+    if row.more_limits:
+        flags |= _HAS_MORE
+        optional += _U32.pack(len(row.more_limits)) + row.more_limits
     if flags or row.backlog:
         later = _TTL.pack(row.idempotency_ttl_ms) + _PRIORITY.pack(flags)
         return _END_OF_NAME + later + optional + row.backlog
@@ -187,34 +186,18 @@ def _pack_later(row: TopicRow) -> bytes:
 
 
 def _decode(topic_id: int, value: bytes) -> TopicRow:
-    partitions, max_record, retention_ms, retention_bytes, created = _ROW.unpack_from(value)
     name, end, later = value[_ROW.size :].partition(_END_OF_NAME)
     ttl_ms = _TTL.unpack_from(later)[0] if end else 0
     priority = _PRIORITY.unpack_from(later, _TTL.size)[0] if len(later) > _TTL.size else 0
     rest = later[_TTL.size + _PRIORITY.size :]
-    compact_after_ms = tombstone_ttl_ms = schema_revision = archive_after_ms = 0
-    if priority & _HAS_COMPACTION:
-        compact_after_ms, tombstone_ttl_ms = _COMPACTION.unpack_from(rest)
-        priority, rest = priority ^ _HAS_COMPACTION, rest[_COMPACTION.size :]
-    if priority & _HAS_SCHEMA:
-        (schema_revision,) = _REVISION.unpack_from(rest)
-        priority, rest = priority ^ _HAS_SCHEMA, rest[_REVISION.size :]
-    if priority & _HAS_ARCHIVE:
-        (archive_after_ms,) = _AGE.unpack_from(rest)
-        priority, rest = priority ^ _HAS_ARCHIVE, rest[_AGE.size :]
-    return TopicRow(
-        topic_id,
-        name.decode(),
-        partitions,
-        max_record,
-        retention_ms,
-        retention_bytes,
-        created,
-        ttl_ms,
-        priority,
-        rest,
-        compact_after_ms,
-        tombstone_ttl_ms,
-        schema_revision,
-        archive_after_ms,
-    )
+    optional: dict[str, Any] = {}
+    for bit, layout, names in _OPTIONAL:
+        if priority & bit:
+            optional.update(zip(names, layout.unpack_from(rest), strict=True))
+            priority, rest = priority ^ bit, rest[layout.size :]
+    if priority & _HAS_MORE:
+        stop = _U32.size + _U32.unpack_from(rest)[0]
+        optional["more_limits"] = rest[_U32.size : stop]
+        priority, rest = priority ^ _HAS_MORE, rest[stop:]
+    fixed: tuple[int, int, int, int, int] = _ROW.unpack_from(value)
+    return TopicRow(topic_id, name.decode(), *fixed, ttl_ms, priority, rest, **optional)

@@ -17,19 +17,13 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.common.feature_levels import (
     ARCHIVE,
-    BACKLOG_LIMITS,
-    COMPACTION,
     CUTS,
     DELAYS,
     ERASE,
-    FILTER_LETTERS,
-    FILTERS,
-    GROUP_EXCLUSIONS,
     MISSED,
     OPERATOR_ACTIONS,
     PARTIAL_UPDATES,
     PRINCIPALS,
-    PRIORITIES,
     ROUTE_EXCLUSIONS,
     ROUTED_REDRIVES,
     SCHEMAS,
@@ -39,33 +33,27 @@ from holdfast.common.feature_levels import (
     TWINS,
     Feature,
 )
+from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.v1 import log_pb2
-from holdfast.v1.records_pb2 import PRIORITY_NORMAL
 
 #: The feature of each later field, by its full name. Operations declare theirs in ``operations.py``.
 SINCE: Mapping[str, Feature] = {
     **{f"holdfast.v1.Op.{name}": each.since for name, each in OPERATIONS.items() if each.since},
+    **{f"holdfast.v1.TopicLimits.{each.field}": each.feature for each in TOPIC_LIMITS if each.feature},
+    **{
+        f"holdfast.v1.GroupDefinition.{each.field.partition('.')[0]}": each.feature
+        for each in GROUP_SETTINGS.values()
+        if each.feature
+    },
     "holdfast.v1.Op.principal": PRINCIPALS,
-    "holdfast.v1.TopicLimits.priority": PRIORITIES._replace(harmless=(PRIORITY_NORMAL,)),
-    "holdfast.v1.TopicLimits.backlog": BACKLOG_LIMITS,
-    "holdfast.v1.TopicLimits.compact_after_ms": COMPACTION,
-    "holdfast.v1.TopicLimits.tombstone_ttl_ms": COMPACTION._replace(field="limits.tombstone_ttl_ms"),
-    "holdfast.v1.TopicLimits.archive_after_ms": ARCHIVE._replace(
-        field="limits.archive_after_ms", harmless=(0,)
-    ),
     "holdfast.v1.UpdateTopicOp.unchanged": PARTIAL_UPDATES,
-    "holdfast.v1.GroupDefinition.fair_by": TENANTS,
-    "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
-    "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
-    "holdfast.v1.GroupDefinition.where": FILTERS,
-    "holdfast.v1.GroupDefinition.dead_letter_filter_errors": FILTER_LETTERS,
     "holdfast.v1.TrimOp.groups_behind": MISSED,
     "holdfast.v1.TrimOp.next_move": MISSED,
     "holdfast.v1.TrimOp.count_only": MISSED,
     "holdfast.v1.FlowSettle.tallies": TALLIES,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
-    "holdfast.v1.GroupDefinition.exclude": GROUP_EXCLUSIONS,
     "holdfast.v1.AppendOp.schema_revision": SCHEMAS,
     "holdfast.v1.DelayItem.schema_revision": SCHEMAS,
     "holdfast.v1.Position.cut": CUTS,

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any
 
 from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.errors import HoldfastError
+from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import errors_pb2, log_pb2, topics_pb2
 
 if TYPE_CHECKING:
-    from holdfast.v1 import records_pb2
+    pass
 
 
 def error_message(error: HoldfastError) -> errors_pb2.Error:
@@ -32,20 +33,10 @@ def error_result(error: HoldfastError) -> log_pb2.OpResult:
 
 def topic_message(row: TopicRow) -> topics_pb2.Topic:
     """Build a topic's message. The caller adds ``partition_info``."""
+    values: dict[str, Any] = {each.field: getattr(row, each.field, None) or None for each in TOPIC_LIMITS}
+    values["backlog"] = backlog_limits.to_messages(row.backlog)
+    limits = topics_pb2.TopicLimits(**values)
+    limits.MergeFromString(row.more_limits)
     return topics_pb2.Topic(
-        name=row.name,
-        id=row.id,
-        partitions=row.partitions,
-        limits=topics_pb2.TopicLimits(
-            max_record_bytes=row.max_record_bytes,
-            retention_ms=row.retention_ms,
-            retention_bytes=row.retention_bytes,
-            idempotency_ttl_ms=row.idempotency_ttl_ms,
-            priority=cast("records_pb2.Priority", row.priority),
-            backlog=backlog_limits.to_messages(row.backlog),
-            compact_after_ms=row.compact_after_ms or None,
-            tombstone_ttl_ms=row.tombstone_ttl_ms or None,
-            archive_after_ms=row.archive_after_ms or None,
-        ),
-        created_at_us=row.created_at_us,
+        name=row.name, id=row.id, partitions=row.partitions, limits=limits, created_at_us=row.created_at_us
     )

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
+
 from google.protobuf.field_mask_pb2 import FieldMask
 from msgspec.structs import replace
 
+from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state import backlog_limits, replay_ops, route_ops
 from holdfast.cluster.state.archive_ops import expect_location
@@ -17,33 +20,16 @@ from holdfast.cluster.state.marks import begin_shortening
 from holdfast.cluster.state.missed import count_deletion, note_deletion
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
-from holdfast.common.feature_levels import ARCHIVE
+from holdfast.common.feature_levels import ARCHIVE, COMPACTION
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
+from holdfast.settings.topics import DEFAULT_TOMBSTONE_TTL_MS, TOPIC_LIMITS, UP_TO_100_YEARS
 from holdfast.storage import archive, delayed, groups, lineage, partitions, schemas, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
 
-#: A topic may keep idempotency keys for one second to one week.
-_SHORTEST_TTL_MS = 1_000
-_LONGEST_TTL_MS = 604_800_000
 #: The priorities that are valid at this release's feature levels. A later release may add more.
 _PRIORITIES = frozenset(range(records_pb2.PRIORITY_BULK + 1))
-
-#: The limits that an update can leave unchanged. The list is a rule of feature level 4, so it is written out.
-_CAN_STAY = (
-    "max_record_bytes",
-    "retention_ms",
-    "retention_bytes",
-    "idempotency_ttl_ms",
-    "priority",
-    "backlog",
-    "compact_after_ms",
-    "tombstone_ttl_ms",
-)
-#: Tombstones are kept for a day by default. Ages for compaction and the archive are at most 100 years.
-_DEFAULT_TOMBSTONE_TTL_MS = 86_400_000
-_MAX_AGE_MS = 36_500 * 86_400_000
 
 
 def create_topic(context: EntryContext, op: log_pb2.CreateTopicOp) -> log_pb2.OpResult:
@@ -98,16 +84,17 @@ def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.Op
     old = _find(context.w, op.name)
     limits = topics_pb2.TopicLimits()
     limits.CopyFrom(op.limits)
-    can_stay = (*_CAN_STAY, "archive_after_ms") if context.level >= ARCHIVE.level else _CAN_STAY
+    can_stay = [each.field for each in TOPIC_LIMITS if each.level <= context.level]
     for name in op.unchanged:
         if name not in can_stay:
             raise InvalidArgumentError(f"a topic has no limit {name[:64]!r}", metadata={"field": "unchanged"})
-    FieldMask(paths=op.unchanged).MergeMessage(topic_message(old).limits, limits, replace_repeated_field=True)
-    # Keep these settings if they are absent. Older clients do not know them, and must not turn compaction
+    present = topic_message(old).limits
+    FieldMask(paths=op.unchanged).MergeMessage(present, limits, replace_repeated_field=True)
+    # Keep optional settings if they are absent. Older clients do not know them, and must not turn compaction
     # or archiving off by updating another limit.
-    for optional in ("compact_after_ms", "tombstone_ttl_ms", "archive_after_ms"):
-        if not limits.HasField(optional):
-            setattr(limits, optional, getattr(old, optional))
+    for field, value in present.ListFields():
+        if field.has_presence and not limits.HasField(field.name):
+            setattr(limits, field.name, value)
     _check_limits(limits, context.limits)
     _check_compaction(old.name, limits)
     _check_archiving(context.w, old.name, limits, old)
@@ -153,22 +140,15 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
 def _row(
     topic_id: int, name: str, count: int, limits: topics_pb2.TopicLimits, created_at_us: int
 ) -> TopicRow:
-    return TopicRow(
-        id=topic_id,
-        name=name,
-        partitions=count,
-        max_record_bytes=limits.max_record_bytes,
-        retention_ms=limits.retention_ms,
-        retention_bytes=limits.retention_bytes,
-        idempotency_ttl_ms=limits.idempotency_ttl_ms,
-        priority=0 if limits.priority == records_pb2.PRIORITY_NORMAL else limits.priority,
-        backlog=backlog_limits.to_stored(limits.backlog),
-        created_at_us=created_at_us,
-        archive_after_ms=limits.archive_after_ms,
-        compact_after_ms=limits.compact_after_ms,
-        tombstone_ttl_ms=limits.tombstone_ttl_ms
-        or (_DEFAULT_TOMBSTONE_TTL_MS if limits.compact_after_ms else 0),
-    )
+    values = {each.field: getattr(limits, each.field) for each in TOPIC_LIMITS}
+    values["backlog"] = backlog_limits.to_stored(limits.backlog)
+    if limits.priority == records_pb2.PRIORITY_NORMAL:
+        values["priority"] = 0
+    if limits.compact_after_ms and not limits.tombstone_ttl_ms:
+        values["tombstone_ttl_ms"] = DEFAULT_TOMBSTONE_TTL_MS
+    more = {field: values.pop(field) or None for field in list(values) if not hasattr(TopicRow, field)}
+    values["more_limits"] = topics_pb2.TopicLimits(**more).SerializeToString(deterministic=True)
+    return TopicRow(id=topic_id, name=name, partitions=count, created_at_us=created_at_us, **values)
 
 
 def _find(r: Reader, name: str) -> TopicRow:
@@ -184,17 +164,7 @@ def _check_limits(wanted: topics_pb2.TopicLimits, limits: StateLimits) -> None:
             f"max_record_bytes {wanted.max_record_bytes} is over the limit of {limits.max_record_bytes}",
             metadata={"field": "limits.max_record_bytes"},
         )
-    if wanted.retention_ms < 0:
-        raise InvalidArgumentError("retention_ms is negative", metadata={"field": "limits.retention_ms"})
-    if wanted.retention_bytes < 0:
-        raise InvalidArgumentError(
-            "retention_bytes is negative", metadata={"field": "limits.retention_bytes"}
-        )
-    if wanted.idempotency_ttl_ms and not _SHORTEST_TTL_MS <= wanted.idempotency_ttl_ms <= _LONGEST_TTL_MS:
-        raise InvalidArgumentError(
-            f"idempotency_ttl_ms {wanted.idempotency_ttl_ms}: 0, or {_SHORTEST_TTL_MS} to {_LONGEST_TTL_MS}",
-            metadata={"field": "limits.idempotency_ttl_ms"},
-        )
+    _check_bounds(wanted, FIRST, FIRST)
     if wanted.priority not in _PRIORITIES:
         raise InvalidArgumentError(
             f"unknown priority {wanted.priority}; critical, normal and bulk are known",
@@ -203,13 +173,19 @@ def _check_limits(wanted: topics_pb2.TopicLimits, limits: StateLimits) -> None:
     backlog_limits.check(wanted.backlog, limits.max_backlog_limits)
 
 
+def _check_bounds(wanted: topics_pb2.TopicLimits, first: int, last: int) -> None:
+    """Check the numbers of some feature levels. The order and words of refusals are replicated results."""
+    for each in TOPIC_LIMITS:
+        value, (low, high) = getattr(wanted, each.field), each.wire_bounds or (0, math.inf)
+        if first <= each.level <= last and isinstance(value, int) and value and not low <= value <= high:
+            problem = f"{value}: 0, or {low} to {high}" if each.bounds else "is negative"
+            if each.bounds == UP_TO_100_YEARS:
+                problem = f"is {value}; it must be from 0 to {high} (100 years)"
+            raise InvalidArgumentError(f"{each.field} {problem}", metadata={"field": f"limits.{each.field}"})
+
+
 def _check_compaction(name: str, wanted: topics_pb2.TopicLimits) -> None:
-    for field in ("compact_after_ms", "tombstone_ttl_ms"):
-        if not 0 <= getattr(wanted, field) <= _MAX_AGE_MS:
-            raise InvalidArgumentError(
-                f"{field} is {getattr(wanted, field)}; it must be from 0 to {_MAX_AGE_MS} (100 years)",
-                metadata={"field": f"limits.{field}"},
-            )
+    _check_bounds(wanted, COMPACTION.level, COMPACTION.level)
     if wanted.compact_after_ms and name == AUDIT_TOPIC:
         raise InvalidArgumentError(
             f"{AUDIT_TOPIC} cannot be compacted: that would remove audit records",
@@ -221,10 +197,7 @@ def _check_archiving(
     r: Reader, name: str, wanted: topics_pb2.TopicLimits, old: TopicRow | None = None
 ) -> None:
     age_ms, field = wanted.archive_after_ms, {"field": "limits.archive_after_ms"}
-    if not 0 <= age_ms <= _MAX_AGE_MS:
-        raise InvalidArgumentError(
-            f"archive_after_ms is {age_ms}; it must be from 0 to {_MAX_AGE_MS} (100 years)", metadata=field
-        )
+    _check_bounds(wanted, ARCHIVE.level, LATEST)
     if age_ms and name == AUDIT_TOPIC:
         raise InvalidArgumentError(f"{AUDIT_TOPIC} cannot be archived", metadata=field)
     if age_ms and wanted.compact_after_ms:

@@ -60,6 +60,16 @@ class Setting(NamedTuple):
         """Return the bounds in words, such as "5s to 1d"."""
         return " to ".join(str(self.unit.format(bound)) for bound in self.bounds or ())
 
+    @property
+    def wire_bounds(self) -> tuple[int, ...]:
+        """Return the bounds in the unit of the protobuf field."""
+        return tuple(map(self.to_wire, self.bounds or ()))
+
+    @property
+    def level(self) -> int:
+        """Return the feature level that the setting needs."""
+        return self.feature.level if self.feature else 1
+
     def parse(self, given: object) -> Any:
         """Return the value of what a person wrote: text, a number, or a list of texts.
 

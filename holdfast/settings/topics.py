@@ -8,7 +8,7 @@ from holdfast.settings import losses, units
 from holdfast.settings.setting import Setting
 
 _DAY_MS = 86_400_000
-_UP_TO_100_YEARS = (0, 36_500 * _DAY_MS)
+UP_TO_100_YEARS = (0, 36_500 * _DAY_MS)
 #: A compacted topic stores this in place of a ``tombstone_ttl_ms`` of 0.
 DEFAULT_TOMBSTONE_TTL_MS = _DAY_MS
 
@@ -76,7 +76,7 @@ TOPIC_LIMITS = (
         "compact_after_ms",
         units.Age(),
         "Keep only the latest record of each key, once that record is this old, such as 1h.",
-        bounds=_UP_TO_100_YEARS,
+        bounds=UP_TO_100_YEARS,
         zero="compaction is off",
         feature=feature_levels.COMPACTION,
         written="compact_after",
@@ -86,7 +86,7 @@ TOPIC_LIMITS = (
         "tombstone_ttl_ms",
         units.Age(),
         "Keep a tombstone (an empty value) for this long after the key's older records were removed.",
-        bounds=_UP_TO_100_YEARS,
+        bounds=UP_TO_100_YEARS,
         zero="tombstones are kept for a day",
         zero_word="default",
         feature=feature_levels.COMPACTION._replace(field="limits.tombstone_ttl_ms"),
@@ -97,7 +97,7 @@ TOPIC_LIMITS = (
         "archive_after_ms",
         units.Age(),
         "Move records of this age to the archive, such as 1d. They stay readable.",
-        bounds=_UP_TO_100_YEARS,
+        bounds=UP_TO_100_YEARS,
         zero="no further records move to the archive",
         feature=feature_levels.ARCHIVE._replace(field="limits.archive_after_ms", harmless=(0,)),
         written="archive_after",

@@ -10,16 +10,25 @@ from holdfast.settings.setting import Setting
 def read_field(message: Any, path: str) -> Any:
     """Return the content of a field, or None if the field is absent."""
     holder, name = _holder(message, path)
-    return next((value for field, value in holder.ListFields() if field.name == name), None)
+    if holder.DESCRIPTOR.fields_by_name[name].has_presence:
+        return getattr(holder, name) if holder.HasField(name) else None
+    return getattr(holder, name) or None
+
+
+def write_field(message: Any, path: str, content: Any) -> None:
+    """Set a field that is absent so far."""
+    holder, name = _holder(message, path)
+    holder.SetInParent()  # An empty list of exclusions differs from an absent one.
+    if isinstance(content, list | tuple):
+        getattr(holder, name).extend(content)
+    else:
+        setattr(holder, name, content)
 
 
 def write_setting(message: Any, setting: Setting, value: Any) -> None:
     """Put a Python value into a message, or raise ``InvalidArgumentError`` if the field cannot hold it."""
-    holder, name = _holder(message, setting.field)
-    content = setting.to_wire(value)
-    holder.SetInParent()  # An empty list of exclusions differs from an absent one.
     try:
-        holder.MergeFrom(type(holder)(**{name: content}))
+        write_field(message, setting.field, setting.to_wire(value))
     except ValueError:
         raise setting.invalid(f"is {value!r}, which is out of range") from None
 

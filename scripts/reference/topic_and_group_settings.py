@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.levels import FIRST
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_SETTINGS
@@ -55,5 +54,5 @@ def _row(setting: Setting) -> tuple[str, ...]:
         markdown.inline(setting.help) + (" It cannot be changed later." if setting.fixed else ""),
         (f"`{default}`" if default else "") + (f": {setting.zero}" if setting.zero else ""),
         setting.allowed or ("a list of " if setting.unit.is_list else "") + f"`{setting.unit.metavar}`",
-        str(setting.feature.level if setting.feature else FIRST),
+        str(setting.level),
     )

@@ -17,7 +17,6 @@ from holdfast.errors import FailedPreconditionError, OverloadedError, UnknownTop
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
-from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.backlog_view import describe_backlogs
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
@@ -60,7 +59,6 @@ class TopicsService(Service):
                     return topic
             await self._policy.demand(needs)
         check_name(request.name, what="topic", field="name")
-        _check_limits(request.limits)
         op = log_pb2.Op()
         create = op.create_topic
         create.name = request.name
@@ -118,7 +116,6 @@ class TopicsService(Service):
             FailedPreconditionError: another partition count, which would re-route keys.
         """
         check_name(request.name, what="topic", field="name")
-        _check_limits(request.limits)
         row = await self._topics.find(request.name, timeout)
         if request.partitions not in (0, row.partitions):
             raise FailedPreconditionError(
@@ -162,12 +159,6 @@ class TopicsService(Service):
         finally:
             self._deletions.release()
         return topics_pb2.DeleteTopicResponse()
-
-
-def _check_limits(limits: topics_pb2.TopicLimits) -> None:
-    for field in ("retention_ms", "retention_bytes"):
-        if getattr(limits, field) < 0:
-            raise invalid(f"limits.{field}", f"limits.{field} is {getattr(limits, field)}; 0 means no limit")
 
 
 def _describe(reader: Reader, row: TopicRow) -> topics_pb2.Topic:
