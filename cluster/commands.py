@@ -1,4 +1,4 @@
-"""Framing of log entries: many operations, each with an opaque blob.
+"""Frames log entries, each of which holds many operations with an opaque blob each.
 
 An entry is what one engine turn proposes. Its bytes are::
 
@@ -41,7 +41,7 @@ _ERASE_STEP = b"\xc2\x02"
 #: The first bytes of a serialised Op that holds a MeasureOp: the tag of field 45.
 _MEASURE = b"\xea\x02"
 
-#: Bytes an entry adds to its operations, and an operation to its content.
+#: The bytes of framing for each entry and for each operation.
 ENTRY_OVERHEAD = _HEAD.size
 OP_OVERHEAD = _OP.size
 
@@ -73,7 +73,7 @@ def encode_entry(time_us: int, ops: Sequence[bytes]) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class DecodedOp:
-    """An operation and where its blob lies within the entry."""
+    """Holds an operation and the position of its blob within the entry."""
 
     op: log_pb2.Op
     blob_start: int
@@ -131,7 +131,7 @@ def blank_op(entry: bytes, position: int) -> bytes:
 def _parse_op(data: bytes) -> log_pb2.Op:
     try:
         return log_pb2.Op.FromString(data)
-    except Exception as error:  # protobuf raises DecodeError from its C core
+    except Exception as error:  # Protobuf raises DecodeError from its C core.
         raise StorageError(f"operation does not parse: {error}") from error
 
 

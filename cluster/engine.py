@@ -1,20 +1,19 @@
-"""The engine: consensus, log, state machine and store, one turn at a time on one thread.
+"""Runs consensus, the log, the state machine and the store, one turn at a time on one thread.
 
-A turn takes everything that waits: frames of peers, proposals, timers. It ends
-with at most one fsync of the store; acks and votes leave after it, and readers see
-what it has applied. In order::
+A turn handles all waiting frames, proposals and timers, and fsyncs the store at most once. Acks and votes are
+sent only after that fsync. The steps are::
 
-    poll      frames of peers, wake-ups
-    receive   each frame: checked, then PySyncObj's; acks and votes are held
-    ack       a follower that was sent entries makes them durable, and releases what was held
-    tick      PySyncObj: election, commit index, apply; what waits is appended; appends leave
-    show      readers see what was applied
-    report    results of what was applied, and which partitions changed
-    flush     one fsync for all of the above; skipped when no ack or vote waits for it
-    release   held acks, votes and vote requests
+    poll      wait for peers' frames and for wake-ups
+    receive   check each frame and pass it to PySyncObj; hold acks and votes back
+    ack       on a follower, make new entries durable and send the held frames
+    tick      run PySyncObj's election, commit and apply; append and send waiting proposals
+    show      make the applied entries visible to readers
+    report    deliver the results, and name the partitions that changed
+    flush     fsync all of the above, unless no ack or vote waits for it
+    release   send the held acks, votes and vote requests
 
-Heartbeats write nothing, so an idle cluster does not fsync. Appends leave before the leader's own fsync: its
-copy counts only once it is durable.
+Heartbeats write nothing, so an idle cluster does not fsync. The leader sends entries before its own fsync,
+and counts its own copy only once that is durable.
 """
 
 from __future__ import annotations
@@ -48,15 +47,14 @@ _COMMIT_FULL = 1.0
 
 
 class Engine:
-    """One member of one replication group.
+    """Runs one member of a replication group.
 
-    ``members`` are those that the settings name; they count until the log has a configuration. Without any
-    the node waits to be added to a cluster. ``watched`` tells whether a client waits for new entries here.
+    ``members`` come from the settings, and apply until the log has a configuration. With no members, the node
+    waits to be added to a cluster. ``watched`` tells whether a client waits for new entries here.
 
-    ``propose``, ``read_barrier``, ``status``, ``stop`` are for any thread;
-    the rest belongs to the engine's. After an I/O error or a proof of
-    divergence the engine is over: ``failed`` is set, nothing held is released,
-    and the process should end.
+    Any thread may call ``propose``, ``read_barrier``, ``status`` and ``stop``. Other methods belong to the
+    engine's thread unless they say otherwise. After an I/O error or a proof of divergence, the engine sets
+    ``failed`` and sends no held frames, and the process should end.
     """
 
     def __init__(
@@ -126,13 +124,13 @@ class Engine:
     def propose(self, op: bytes, token: object, deadline: float, term: int = 0) -> None:
         """Put an operation (framed by ``commands.encode_op``) into the replicated log.
 
-        Its end is delivered to the sink as ``Completed`` with ``token``, at the
+        The outcome is delivered to the sink as ``Completed`` with ``token``, at the
         latest about when ``deadline`` (seconds of the engine's clock) passes. On
         a follower it is forwarded to the leader.
 
         Args:
-            term: 0, or that of the leader whose knowledge the operation rests on: this node appends it
-                as the leader of that term, or it is refused with NO_LEADER and nothing is done.
+            term: if not 0, this node must append the operation as the leader of that term, because it depends
+                on that leader's state. Otherwise it fails with NO_LEADER and has no effect.
 
         Raises:
             OverloadedError: too many operations, or bytes, are under way.
@@ -157,7 +155,7 @@ class Engine:
         call_soon(wake)
 
     def read_barrier(self, token: object, deadline: float) -> None:
-        """Find the log index a linearizable read must see; delivered once it is visible here.
+        """Find the log index that a linearizable read must see, and deliver it once it is visible here.
 
         Raises:
             UnavailableError: the engine has stopped.
@@ -171,7 +169,7 @@ class Engine:
     def reconfigure(self, change: Change, token: object, deadline: float) -> None:
         """Change members or feature level; ``change`` is called on the engine's thread of the leader.
 
-        Its end is delivered to the sink as ``Completed`` with ``token``. On a follower nothing is done.
+        The outcome is delivered to the sink as ``Completed`` with ``token``. On a follower nothing is done.
 
         Raises:
             OverloadedError: too many changes wait.
@@ -183,7 +181,7 @@ class Engine:
         self._transport.wake()
 
     def raise_level(self, without: Collection[str], token: object, deadline: float) -> None:
-        """Raise the feature level as far as this release goes, as ``reconfigure``.
+        """Raise the feature level to this release's highest, by way of ``reconfigure``.
 
         Args:
             without: members that are gone, and are not waited for.
@@ -210,7 +208,7 @@ class Engine:
         """Let another voter lead, if this node does, as soon as it has the whole log; from any thread.
 
         Args:
-            node_id: empty: any one.
+            node_id: the successor, or an empty string for any voter.
             timeout: when to give up, in seconds.
         """
         self.core.hand_over.ask(node_id, self._clock.monotonic() + timeout)
@@ -247,15 +245,14 @@ class Engine:
     ) -> None:
         """Request that a damaged row be fetched from another node, without blocking the caller.
 
-        ``needed``: a leader cannot do its duties without it. If it cannot be taken from others, a
-        leader that is not alone ends, so that another one leads.
+        ``needed`` means that a leader cannot work without the row. If no peer can supply it, a leader with
+        peers stops, so that another node leads.
 
-        With a ``token`` its end is delivered to the sink as ``Completed``, with
-        neither result nor error once the row can be read, at the latest about
-        when ``deadline`` (seconds of the engine's clock) passes.
+        With a ``token``, the outcome is delivered to the sink as ``Completed``, by about ``deadline``
+        (seconds of the engine's clock). It has neither result nor error if the row can be read again.
 
         Raises:
-            OverloadedError: too much damage waits.
+            OverloadedError: too many rows wait for repair.
             UnavailableError: the engine has stopped.
         """
         if self._stopping or self.failed is not None:
@@ -335,7 +332,7 @@ class Engine:
     # -- the engine's thread -------------------------------------------------------
 
     def start(self) -> None:
-        """Open the links; ``run`` does it when it has not been done."""
+        """Open the links to peers, unless they are open. ``run`` calls this method too."""
         if not self._started:
             self._started = True
             self.core.directory.record_start()
@@ -451,7 +448,7 @@ class Engine:
         ticked = clock()
         tick_s = ticked - began - flush_s
         if store.dirty or journal.applied_index != self._visible:
-            # What is applied is durable on a majority: readers need not wait for this disk.
+            # Applied entries are durable on a majority, so readers need not wait for this node's disk.
             core.show_store()
         self._visible = journal.applied_index
         if settings.early_results:

@@ -1,9 +1,9 @@
-"""One LMDB environment: opened, shared by readers, closed when the last leaves.
+"""Opens an LMDB environment, shares it among readers, and closes it after the last one.
 
 An environment may be replaced under running readers (a snapshot is installed)
 or closed under them (shutdown). LMDB gives no protection there: closing it
 while another thread is inside a read is a crash. So readers are counted, and
-whoever is last closes.
+the last reader closes the environment.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from holdfast.storage.port import Table
 #: Enough for every event-loop read and export of a broker at once.
 _MAX_READERS = 512
 
-Database = Any  # py-lmdb's handle of a named table; its class is private
+Database = Any  # This is py-lmdb's handle of a named table, whose class is private.
 
 
 class Environment:
-    """An open LMDB environment with its tables.
+    """Holds an open LMDB environment and its tables.
 
-    Default flags on purpose: each commit is fsynced, its meta page included.
+    LMDB's default flags are deliberate, because they fsync each commit and its meta page.
 
     Raises:
-        StorageError: it cannot be opened.
+        StorageError: the environment cannot be opened.
     """
 
     def __init__(self, path: Path, map_size: int) -> None:

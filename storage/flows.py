@@ -22,11 +22,11 @@ _DISCARDED = struct.Struct(">qq")
 
 
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
-    """One group in one partition; all zero is the same as no row."""
+    """Holds one group's state in one partition. A row of zeros is the same as no row."""
 
     fence: int = 0  # The generation of the last assignment or seek, or 0 if there was none.
-    settled_above: int = 0  # records settled above the floor
-    retrying: int = 0  # rows in ``retries``
+    settled_above: int = 0  # The number of settled records above the floor.
+    retrying: int = 0  # The number of the flow's rows in ``retries``.
     settled_at_us: int = 0  # The log time at which a record was last settled.
     owner: str = ""  # The id of the member that owns the partition.
     #: The log index of the last entry that made the group read stored records from an offset on: a seek, or

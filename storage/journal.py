@@ -1,4 +1,4 @@
-"""The replicated log's rows, and what a node must remember about consensus.
+"""Stores the replicated log, and the Raft state that must survive a restart.
 
 ``JOURNAL`` maps a log index to term, kind and command. It is append-only and
 holds every payload byte once: index rows of partitions point into it. So a row
@@ -7,8 +7,8 @@ has two owners. The log needs rows above its *base*; the state needs rows that
 stay until retention drops their last batch.
 
 The base stands for everything up to it: ``base_index`` and ``base_term`` are
-those of the last entry the log has let go. A fresh store has base index 1,
-term 0: the entry every node of a new cluster starts from, which is no row.
+those of the last entry that was trimmed. A fresh store has base index 1,
+term 0: the entry every node of a new cluster starts from, which is not stored.
 
 Nothing here knows a consensus message; the functions work on any Reader or
 Writer of the port.
@@ -29,11 +29,11 @@ from holdfast.storage.port import Reader, Table, Writer
 
 
 class EntryKind(IntEnum):
-    """What a row's command is."""
+    """Names the kinds of log entry."""
 
-    COMMAND = 0  # an entry of operations
-    NO_OP = 1  # a new leader's first entry; empty
-    CONFIGURATION = 4  # members and feature level
+    COMMAND = 0  # The entry holds operations.
+    NO_OP = 1  # A new leader begins its term with this empty entry.
+    CONFIGURATION = 4  # The entry holds the members and the feature level.
     # An applied entry whose unused bytes were removed (cluster/erasure/stripping.py). It is never
     # replicated.
     STRIPPED = 5
@@ -69,7 +69,7 @@ FIRST_BASE_TERM = 0
 
 
 class JournalRow(msgspec.Struct, frozen=True, gc=False):
-    """One entry of the log."""
+    """Holds one entry of the log."""
 
     index: int
     term: int
@@ -78,7 +78,7 @@ class JournalRow(msgspec.Struct, frozen=True, gc=False):
 
 
 class RaftMeta(msgspec.Struct, frozen=True, gc=False):
-    """What a node remembers: the vote, and how far its log and state go."""
+    """Holds a node's stored term, vote and log indexes."""
 
     term: int
     voted_for: str | None
@@ -130,7 +130,7 @@ def expect(r: Reader, index: int) -> JournalRow:
     """Return the entry at ``index``, which must exist.
 
     Raises:
-        DamagedRowError: it is damaged, or missing.
+        DamagedRowError: the row is damaged, or missing.
     """
     row = read(r, index)
     if row is None:
@@ -152,7 +152,7 @@ def verified_value(r: Reader, key: bytes) -> bytes:
     """Return a row's stored value after checking its CRC.
 
     Raises:
-        DamagedRowError: it is damaged, or missing.
+        DamagedRowError: the row is damaged, or missing.
     """
     (index,) = _U64.unpack(key)
     value = r.get(Table.JOURNAL, key)
@@ -318,8 +318,8 @@ def trim_to(w: Writer, base_index: int, base_term: int, limit: int) -> int:
     present one leaves the base and goes on deleting.
 
     Returns:
-        How many rows were visited, deleted or kept for their batches. Less
-        than ``limit``: done.
+        How many rows were visited, deleted or kept for their batches. A number below ``limit`` means that no
+            rows remain.
 
     Raises:
         StorageError: the new base is not applied yet, or its term is not that
@@ -421,7 +421,7 @@ def read_stamp(r: Reader) -> Stamp:
 
 
 def set_stamp(w: Writer, stamp: Stamp) -> None:
-    """Note the time of the newest applied command, because the log may let go of its entry."""
+    """Note the time of the newest applied command, because its entry may be trimmed."""
     w.put(Table.META, _STAMP_KEY, _STAMP.pack(stamp.index, stamp.time_us))
 
 

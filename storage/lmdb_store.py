@@ -1,4 +1,4 @@
-"""The store port on LMDB: what brokers run.
+"""Implements the store port on LMDB, for real brokers.
 
 One thread writes: everything of an engine turn goes into one transaction with
 one fsync (``lmdb_write``). Any thread reads: a read is a snapshot, and what it
@@ -42,7 +42,7 @@ _TRIES = 1000
 
 
 class _Snapshot:
-    """Context manager of one read transaction."""
+    """Manages one read transaction as a context manager."""
 
     __slots__ = ("_buffers", "_environment", "_store", "_txn", "base")
 
@@ -121,15 +121,15 @@ class Housing:
 
 
 class LmdbStore:
-    """``Store`` on LMDB.
+    """Implements ``Store`` on LMDB.
 
     Args:
         path: directory of the environment; made when missing.
         quota_bytes: bound on pages in use that ``usage`` reports.
         map_size: address space for the map, above any quota; fixed while open.
-        housing: gives snapshots a place; without it ``stage`` raises StorageError.
-        ahead_bytes: disk taken beyond the end of the data, so that what must be
-            written still can be when others have filled the disk; 0: none.
+        housing: provides folders for snapshots; without it ``stage`` raises StorageError.
+        ahead_bytes: the disk space to reserve beyond the end of the data, so that essential writes succeed
+            after other programs have filled the disk.
 
     Raises:
         StorageError: the environment cannot be opened.
@@ -315,7 +315,7 @@ class LmdbStore:
 
 
 class _StagedLmdb:
-    """A fresh environment next to the one in use; see ``port.Staged``."""
+    """Holds a fresh environment next to the one in use; see ``port.Staged``."""
 
     def __init__(self, store: LmdbStore, side: WriteSide) -> None:
         self._store = store

@@ -1,4 +1,4 @@
-"""Reading from one LMDB transaction, a snapshot's or the writer's."""
+"""Reads from one LMDB transaction, which belongs to a snapshot or to the writer."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _over(*_: object) -> NoReturn:
 
 
 class View(Reader):
-    """All reads of the port; nothing it returns is a view of the map."""
+    """Implements ``Reader``. All results are copies, so none refers to LMDB's memory map."""
 
     __slots__ = ("_buffers", "_cursor", "_dbs", "_get", "_stat")
 

@@ -1,4 +1,4 @@
-"""Writing to one LMDB environment: the open transaction, its commits, and what is written ahead of them."""
+"""Manages an LMDB environment's write transaction, its commits and its write-ahead log."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ class LmdbWriter(View, Writer):
             placed = self._put(key, value, True, True, True, self._dbs[table])
         except lmdb.Error as error:
             self._fail(table, key, error)
-        if not placed:  # LMDB does not raise on a key out of order
+        if not placed:  # LMDB does not raise for a key that is out of order.
             self.failed = "append out of order"
             raise StorageError(f"append out of order to table {table.value}: key {key.hex()}")
         self._note(PUT, table, key, value)
@@ -310,8 +310,8 @@ class WriteSide:
             # LMDB calls a write that was cut short by a full disk an I/O error.
             if self._staged and (_is_full(error) or getattr(error, "code", None) == errno.EIO):
                 raise StorageFullError(f"no space for the snapshot: {error}") from error
-            # Whether it reached the disk is not known, and a retry of the fsync
-            # may succeed falsely: the process has to end.
+            # The process must end, because the commit may not be on disk and a second fsync may succeed
+            # falsely.
             self.fail(f"a commit failed; {_remedy(error, self.environment.path)}: {error}")
             raise StorageError(self._failed or "") from error
         self.commits += 1
@@ -338,7 +338,7 @@ class WriteSide:
         try:
             done = ahead.append(writer.changes.list)
         except OSError as error:
-            # As with a commit: whether it reached the disk is not known.
+            # As after a failed commit, the record may or may not be on disk.
             self.fail(f"writing ahead failed; {_remedy(error, self.environment.path)}: {error}")
             raise StorageError(self._failed or "") from error
         if not done:

@@ -1,9 +1,8 @@
-"""Rows that were changed since the last commit of LMDB, for readers.
+"""Shows readers the rows that have changed since LMDB's last commit.
 
-The writer's transaction stays open over many turns (see ``write_ahead``), and LMDB shows
-its readers what is committed only. What they have to see beyond that is kept here: per
-row its versions, oldest first. One thread takes changes in, any thread reads: a reader
-sees the version that was the last one when it began, whatever comes after.
+The writer's transaction stays open over many turns (see ``write_ahead``), but LMDB shows readers only
+committed data. The overlay keeps each changed row's versions, oldest first. One thread adds changes, and any
+thread may read. A reader keeps seeing the version that was newest when it began.
 """
 
 from __future__ import annotations
@@ -82,7 +81,7 @@ class Overlay:
 
 
 class OverlaidView(Reader):
-    """A snapshot of LMDB with one version of the overlay upon it."""
+    """Combines a snapshot of LMDB with one version of the overlay."""
 
     __slots__ = ("_base", "_overlay", "_version")
 

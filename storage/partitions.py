@@ -1,8 +1,8 @@
-"""Partition logs: an index row per batch, pointing into the journal.
+"""Stores each partition's log as index rows that point to batches in the journal.
 
 A batch is stored once, inside the journal row of the entry that carried it;
 ``INDEX`` says which bytes of which row are the batch at an offset. ``REFS``
-counts, per journal row, the batches still wanted, so that a row goes with the
+counts, per journal row, the batches still in use, so that a row is deleted with the
 last of them. Offsets start at 0 and never change their meaning. The index covers
 every offset, also those whose records were removed (``rewrites.py``).
 
@@ -36,12 +36,12 @@ from holdfast.v1 import records_pb2
 _PARTITION = struct.Struct(">II")  # topic, partition
 _KEY = struct.Struct(">IIQ")  # topic, partition, base offset
 _STATE = struct.Struct(">QQQ16sqq")
-_STATE_TRIMMED = struct.Struct(">QQQ16sqqQ")  # with trimmed_at; the fourth feature level
+_STATE_TRIMMED = struct.Struct(">QQQ16sqqQ")  # Feature level 4 adds trimmed_at.
 # From feature level 4 on, this adds trimmed_at and rewrites.
 _STATE_REWRITTEN = struct.Struct(">QQQ16sqqQQQQ16s")
 _TRIMMED_TIMES = struct.Struct(">qq")  # From feature level 5 on, this may follow _STATE_REWRITTEN.
 # These are the layouts of an index row. Each extends the previous one, so a row's length identifies it.
-_ROW_1 = struct.Struct(">IQIIqqqq")  # of format 1
+_ROW_1 = struct.Struct(">IQIIqqqq")  # Format 1 has this layout.
 _ROW = struct.Struct(">IQIIqqqqQ")  # Feature level 1 adds the batch's hash.
 _ROW_CHAINED = struct.Struct(">IQIIqqqqQQ16s")  # Feature level 2 adds appended_at and digest_before.
 # Feature level 4 adds changed_at and whether the digest is known, then one "removed" bit per record.
@@ -56,7 +56,7 @@ _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset,
 #: The times of a partition before its first batch. The value is earlier than any record's time.
 NO_TIME = -(1 << 63)
 
-#: Batches a time search looks at one by one after its binary search; see offset_at_time.
+#: After its binary search, `offset_at_time` scans at most this many batches.
 _TIME_SCAN_LIMIT = 10_000
 
 _HASH_MASK = (1 << 128) - 1
@@ -83,18 +83,18 @@ class TrimmedTimes(msgspec.Struct, frozen=True, gc=False):
 
 
 class PartitionState(msgspec.Struct, frozen=True, gc=False):
-    """What is known about a partition without looking at its batches."""
+    """Summarises a partition, so that most callers need not read its batches."""
 
-    start_offset: int  # first offset still there
-    next_offset: int  # offset the next record gets
-    bytes: int  # length of the batches still there
-    digest: _Bytes  # 16 bytes, chained over every batch ever appended
-    last_append_us: int  # NO_TIME before the first batch
+    start_offset: int  # The first offset that retention has not removed.
+    next_offset: int  # The offset that the next record gets.
+    bytes: int  # The total length of the remaining batches.
+    digest: _Bytes  # A 16-byte hash, chained over every batch ever appended.
+    last_append_us: int  # This is NO_TIME before the first batch.
     max_timestamp_us: int  # The latest record time ever appended, or NO_TIME before the first batch.
     # The ``appended_at`` of the last batch that retention removed, or 0 if it removed none since level 4.
     trimmed_at: int = 0
     rewrites: Rewrites = Rewrites()
-    trimmed_times: TrimmedTimes | None = None  # None: retention has removed nothing since level 5
+    trimmed_times: TrimmedTimes | None = None  # This is None if retention has removed nothing since level 5.
 
 
 def check_of(data: bytes | memoryview) -> int:
@@ -145,7 +145,7 @@ def append_batch(
     included). The append time is raised to the last one when it is lower.
     ``batch_hash`` (of the batch's bytes, up to 128 bits) enters the digest.
     ``appended_at`` is the log index of the entry that appends the batch, wherever its
-    bytes lie; 0: the row is one of the first feature level, which does not say it.
+    bytes lie. With 0, the row gets the layout of feature level 1, which lacks that field.
     Call ``references.add`` for the entry as well: once, with its number of batches.
     """
     base = state.next_offset
@@ -329,7 +329,7 @@ def offset_at_time(
 ) -> int:
     """Return the first offset of the first batch that can hold a record with time >= ``time_us``.
 
-    The partition's next offset when there is none, 0 when there is no such
+    The result is the next offset if no batch can, and 0 if there is no such
     partition. By record time the answer may be too early, never too late:
     callers skip records below ``time_us``. It is exact unless more than 10,000
     batches follow a trimmed batch whose times lay ahead of theirs.
@@ -518,7 +518,7 @@ def delete_rows(w: Writer, rows: Sequence[IndexRow], now_us: int) -> None:
 
 
 def drop(w: Writer, topic_id: int, partition: int, limit: int, now_us: int = 0) -> bool:
-    """Delete the partition, ``limit`` batches a call; True when it is gone."""
+    """Delete up to ``limit`` batches of a partition, and tell whether the partition is gone."""
     state = read_state(w, topic_id, partition)
     if state is None:
         return True

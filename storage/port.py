@@ -1,4 +1,4 @@
-"""The store port: ordered tables, one writer, consistent read snapshots.
+"""Defines the store's interface: ordered tables, one writer, and consistent read snapshots.
 
 Two implementations pass one contract suite: ``lmdb_store`` (what brokers run)
 and ``memory_store`` (what the simulator runs; it can lose what was not
@@ -64,12 +64,12 @@ class Table(Enum):
     __hash__ = object.__hash__
 
 
-#: Bounds on keys, checked by every store.
+#: Every store refuses a longer key.
 MAX_KEY_BYTES = 511
 
 
 class Reader(Protocol):
-    """A consistent view of the store. Results are copies, never views of the map."""
+    """Reads a consistent view of the store. Results are copies, and never refer to the memory map."""
 
     #: Where archived rows come from. With None, as in every writer, each chunk appears as one batch.
     chunks: ChunkSource | None = None
@@ -105,7 +105,7 @@ class Reader(Protocol):
 
 
 class Writer(Reader, Protocol):
-    """The one write transaction; it sees its own writes.
+    """Writes in the store's only write transaction, and sees its own writes.
 
     After a write that raised, the transaction cannot be committed: abort it.
 
@@ -132,7 +132,7 @@ class Writer(Reader, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Space, in bytes."""
+    """Describes the store's use of space, in bytes."""
 
     used: int  # pages in use in the environment
     quota: int  # the bound Holdfast keeps below the map size
@@ -187,7 +187,7 @@ class Staged(Protocol):
 
 
 class Store(Protocol):
-    """One environment. ``writer`` is used by one thread only; ``read`` by any."""
+    """Holds one environment. Only one thread may use ``writer``, but any thread may use ``read``."""
 
     #: What ``read`` gives its readers as ``Reader.chunks``.
     chunks: ChunkSource | None

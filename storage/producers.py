@@ -1,4 +1,4 @@
-"""What idempotence remembers of each producer, per partition.
+"""Stores each producer's latest sequences in each partition, so that retries are recognised.
 
 The table grows with producers, so rows expire: by stamped time, in bounded
 steps, at the same point of the log on every replica.
@@ -36,11 +36,11 @@ RecentBatch = tuple[int, int, int, int]
 
 
 class ProducerRow(msgspec.Struct, frozen=True, gc=False):
-    """One producer in one partition."""
+    """Holds one producer's state in one partition."""
 
     epoch: int
     last_sequence: int  # The sequence number of the last record, or -1 before the first.
-    last_time_us: int  # stamped time of its last append
+    last_time_us: int  # The log time of the producer's last append.
     # This is ``recent`` in stored form, because every append copies it and few need to decode it.
     packed: bytes = b""
 
@@ -70,7 +70,7 @@ def read(r: Reader, topic_id: int, partition: int, producer_id: int) -> Producer
 
 
 def write(w: Writer, topic_id: int, partition: int, producer_id: int, row: ProducerRow) -> None:
-    """Remember the producer."""
+    """Store a producer's row."""
     packed = row.packed
     head = _HEAD.pack(row.epoch, row.last_sequence, row.last_time_us, len(packed) // _RECENT.size)
     w.put(_PRODUCERS, _KEY.pack(topic_id, partition, producer_id), head + packed)
@@ -126,7 +126,7 @@ def expire(w: Writer, idle_since_us: int, limit: int, scan_limit: int = 1000) ->
 
 
 def drop_partition(w: Writer, topic_id: int, partition: int, limit: int) -> bool:
-    """Forget the producers of a partition, ``limit`` rows a call; True when done."""
+    """Delete up to ``limit`` producer rows of a partition, and tell whether all are gone."""
     doomed: list[bytes] = []
     start = _PARTITION.pack(topic_id, partition)
     stop = _PARTITION.pack(topic_id, partition + 1)

@@ -27,7 +27,7 @@ UNUSED_ONE_IN = 4
 
 
 class References(NamedTuple):
-    """Describes what the partitions want of one log entry.
+    """Describes the batches of one log entry that partitions still refer to.
 
     Attributes:
         weight: the sum of ``IndexRow.weight`` over the wanted batches; 0 unless the entry is measured.

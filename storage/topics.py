@@ -1,4 +1,4 @@
-"""Topic definitions: by id, by name, and the next id to give out."""
+"""Stores topic definitions by id and by name, and the next unused id."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _NAMES = (b"n", b"o")
 
 
 class TopicRow(msgspec.Struct, frozen=True, gc=False):
-    """One topic. Ids are never given out twice; names may be, after a deletion."""
+    """Defines one topic. An id is never reused, but a deleted topic's name may be."""
 
     id: int
     name: str
@@ -52,9 +52,9 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     backlog: bytes = (
         b""  # how far groups may fall behind, see cluster/state/backlog_limits.py; empty: no limits
     )
-    compact_after_ms: int = 0  # 0: not compacted
+    compact_after_ms: int = 0  # With 0, the topic is not compacted.
     tombstone_ttl_ms: int = 0
-    schema_revision: int = 0  # the log index of the schema's last change; 0: no schema
+    schema_revision: int = 0  # The log index of the schema's last change, or 0 without a schema.
     archive_after_ms: int = 0  # With 0, no further records move to the archive.
     more_limits: bytes = b""  # A serialized ``TopicLimits`` with the settings that have no attribute here.
 

@@ -1,4 +1,4 @@
-"""The write-ahead log of one environment: small transactions made durable without a commit.
+"""Makes small transactions durable in a write-ahead log, without an LMDB commit.
 
 A commit of LMDB writes a dozen pages, wherever pages are free, and waits for two flushes, data and then the
 meta page: 1.2 ms, with three brokers on one disk. A record here is one flush of a few hundred bytes at the
@@ -68,7 +68,7 @@ _NUMBERS = {table: number for number, table in enumerate(_TABLES)}
 
 
 class Kind(IntEnum):
-    """What became of a row."""
+    """Says whether a row was written or deleted."""
 
     PUT = 0
     DELETE = 1
@@ -129,7 +129,7 @@ class Changes:
 
 
 class WriteAhead:
-    """The file of one environment; used by the thread that writes.
+    """Manages one environment's write-ahead file, on the writer's thread.
 
     Raises:
         StorageError: the file cannot be opened.
@@ -166,7 +166,7 @@ class WriteAhead:
         """Write every block of the file once, so that later flushes need not allocate blocks.
 
         Raises:
-            StorageFullError: no room for it.
+            StorageFullError: the disk has no room for the file.
             StorageError: the disk fails.
         """
         try:

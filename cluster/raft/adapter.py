@@ -1,4 +1,4 @@
-"""How PySyncObj is handed our clock, randomness, journal and poller.
+"""Gives PySyncObj the engine's clock, randomness, journal and poller.
 
 PySyncObj takes these from names of its module. Replacing names in the module
 would change every engine (and every stock object) in the process, so each
@@ -54,7 +54,7 @@ def rebind(instance: SyncObj, names: Mapping[str, object]) -> dict[str, Callable
 
 
 class PeerNode(Node, int):  # type: ignore[misc]  # pysyncobj has no types
-    """A voter, by id. Its hash is stable, so that the order of sets is, too.
+    """Identifies a voter, with a stable hash that makes the order of sets deterministic.
 
     The class derives from ``int`` only for that hash: PySyncObj keeps all state by node, and a hash written
     in Python would cost a leader 50 calls for each publish.

@@ -1,4 +1,4 @@
-"""The one answer each request gets: to our own callers, or back to the peer that forwarded it."""
+"""Answers each request once, either to a local caller or to the peer that forwarded it."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""PySyncObj's consensus algorithm, with our journal, sender, apply and messages around it.
+"""Runs PySyncObj's consensus algorithm with Holdfast's journal, sender, state machine and messages.
 
-What stays PySyncObj's: terms and votes, the election, counting of copies, what
-may be committed, stepping down. What is replaced or guarded is in the methods
-below; each says which fault of the library it cures (the numbers are those of
-``cures.py``). All methods run on the engine's thread.
+PySyncObj still decides terms, votes, elections, the commit index and when to step down. Each method that
+replaces or guards library code names the fault that it cures, by its number in ``cures.py``. All methods run
+on the engine's thread.
 """
 
 from __future__ import annotations
@@ -73,7 +72,7 @@ _STEP_DOWN = frozenset({"append_reply", "vote_reply", "snapshot_reply", "join_re
 
 
 class RaftCore(Following, Leading, Voting, Applying):
-    """One voter. Driven by ``receive`` and ``tick``; the engine commits and releases."""
+    """Implements one Raft node. The engine calls ``receive`` and ``tick``, flushes, and sends held frames."""
 
     def __init__(
         self,
@@ -304,7 +303,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self._SyncObj__connectedNodes.add(follower.node)
         self.pre_vote.retry_at = now
         self.rejoin.connected(follower, now)
-        # Tell the peer where things stand at once, not a heartbeat later.
+        # The peer gets a heartbeat at once instead of at the next interval.
         self.shipper.beat = True
         if self.emit is not None:
             self.emit(events.PeerLinkChanged(event.node_id, True, False))

@@ -1,7 +1,7 @@
 """Implements the pre-vote, which keeps a returning node from deposing a healthy leader (fault 21).
 
-PySyncObj runs the election itself; it is only let into one after a majority
-has said that it would vote. A voter says so when it hears no live leader.
+PySyncObj runs the election, but may start it only after a majority has granted a pre-vote. A voter grants one
+only if it hears no live leader.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class PreVote:
     def outranks(self, now: float, ours: tuple[int, int, str], theirs: tuple[int, int, str]) -> bool:
         """Tell whether this node's recent pre-vote takes precedence over another candidate's.
 
-        Two that ask at the same time would otherwise grant each other, both
+        Two nodes that ask at the same time would otherwise grant each other, both
         stand, and split the vote. Ranks are (last term, last index, node id):
         the longer log first, then the lower id. An attempt counts for a short
         time only, so that one that cannot win blocks nobody.

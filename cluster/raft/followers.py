@@ -12,11 +12,11 @@ from holdfast.v1 import peer_pb2
 
 
 class Follower:
-    """The state of one peer. Match and next index are PySyncObj's; the rest is here.
+    """Holds one peer's state, except for the match index and the next index, which PySyncObj keeps.
 
-    While ``probing``, one append is sent and awaited: the follower's log is not
-    yet known to join ours. Otherwise appends are sent ahead, within a window of
-    bytes and messages. The next index goes back on a refusal only.
+    While ``probing``, the leader sends one append and awaits its reply, because it does not know where the
+    logs match. Otherwise it pipelines appends within a window of bytes and messages. Only a refusal moves the
+    next index back.
     """
 
     __slots__ = (
@@ -66,8 +66,7 @@ class Follower:
         self.member: Member | None = None
         #: Whether that configuration makes the peer a standby.
         self.standby = False
-        #: The index of the configuration that removed the peer, while the peer must still receive it; else
-        #: 0.
+        #: The index of the configuration that removed the peer, until the peer has received it; otherwise 0.
         self.leaving_at = 0
         #: Whether the peer's votes and acks count. False for a voter that returned with another data
         #: directory.

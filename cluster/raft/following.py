@@ -1,4 +1,4 @@
-"""A follower's side of replication: what becomes of an append, and what is answered."""
+"""Handles and answers a leader's appends on a follower."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ class Following(RaftParts):
         """Treat a partly received frame as a sign that the peer is alive.
 
         On a slow link a frame may take longer than an election timeout, and
-        every answer waits behind the frame it answers. Moves timers only.
+        every answer waits behind the frame it answers. Only timers change here.
         """
         follower = self.followers.get(node_id)
         if follower is None or follower.link_fresh:

@@ -15,9 +15,9 @@ from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import DeadlineExceededError, NoLeaderError, OutcomeUnknownError
 from holdfast.v1 import log_pb2, peer_pb2
 
-#: Pause before the same leader is asked again, seconds.
+#: The seconds to wait before the same leader is asked again.
 ASK_AGAIN = 0.005
-#: A replaced leader has so many seconds to answer. After a transfer it does, and its answer is certain.
+#: A replaced leader gets this many seconds to answer. After a hand-over it can still report exact outcomes.
 _LAST_ANSWERS = 0.5
 
 

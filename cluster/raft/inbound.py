@@ -17,12 +17,15 @@ from holdfast.v1 import peer_pb2
 
 
 class LogConflictError(InternalError):
-    """A leader's entry differs from one that is committed here: replicas have diverged. Halt."""
+    """Reports that a leader's entry differs from a committed one.
+
+    The replicas have diverged and must halt.
+    """
 
 
 @dataclass(slots=True)
 class Verdict:
-    """The append to hand on, and what to answer."""
+    """Holds the append to pass to PySyncObj, and the fields of the reply."""
 
     prev_index: int
     prev_term: int
@@ -53,7 +56,7 @@ def examine(
     confirmed = prev + len(entries)
 
     if prev < base:
-        # Everything up to the base is committed, so any leader has it as we do.
+        # Entries up to the base are committed, so every leader has the same ones.
         skip = base - prev
         if len(entries) < skip:
             return _heartbeat(journal, True, base, append.commit_index, base)

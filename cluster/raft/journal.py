@@ -1,4 +1,4 @@
-"""PySyncObj's journal, over the store.
+"""Implements PySyncObj's journal on top of the store.
 
 Entries live in the store; in memory are the terms of the live log (as ranges)
 and a bounded cache of the newest commands, so that followers that keep up are
@@ -36,7 +36,7 @@ _CACHE_ENTRIES = 16_384
 
 
 class LazySlice:
-    """A range of log entries that are read only on access, so that slicing the log is cheap."""
+    """Holds a range of log entries that are read only on access, so that slicing the log is cheap."""
 
     __slots__ = ("_count", "_first", "_journal")
 
@@ -70,7 +70,7 @@ class LazySlice:
 
 
 class StoreJournal:
-    """The log as PySyncObj sees it (``add``, slices, term, commit) and as the adapter does."""
+    """Presents the stored log to PySyncObj (``add``, slices, term, commit) and to the adapter."""
 
     def __init__(self, store: Store, cache_bytes: int) -> None:
         self._store = store
@@ -398,7 +398,7 @@ class StoreJournal:
                 yield command
 
     def last_stamp_us(self) -> int:
-        """Return the time of the newest command, even if the log has let go of it; 0 if none is known."""
+        """Return the time of the newest command, even if it was trimmed; 0 if none is known."""
         for command in self.last_commands(self.last_index - self._stamp.index):
             # The state machine answers an entry without a readable stamp with an error.
             with suppress(StorageError):
@@ -480,7 +480,7 @@ class StoreJournal:
         self.commit_owed = False
 
     def trim(self, to_index: int, limit: int) -> int:
-        """Move the base up to ``to_index`` and visit up to ``limit`` rows below it; returns how many."""
+        """Move the base to ``to_index``, sweep up to ``limit`` rows below it, and return their number."""
         if not self.base_index <= to_index <= min(self.stored_applied, self.durable_index):
             raise InternalError(f"the log cannot be trimmed to {to_index}")
         term = self.term(to_index)

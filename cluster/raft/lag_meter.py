@@ -10,7 +10,8 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import StandbyLag
 
-#: At this number of marks, those go that are closer to their predecessor than a share of their age.
+#: At this number of marks, a mark is dropped if its distance from the previous one is a small share of its
+#: age.
 _MAX_MARKS = 4096
 _SHARE_OF_AGE = 0.02
 

@@ -1,4 +1,4 @@
-"""A leader's side of replication: acks, refusals, and who may take over."""
+"""Handles followers' acks and refusals on a leader, and chooses a successor."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames between engines, built and checked. No pickle, nothing of PySyncObj's on the wire."""
+"""Builds and checks the frames between engines, which contain no pickles or PySyncObj messages."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from holdfast.v1 import errors_pb2, log_pb2, peer_pb2
 
 PeerFrame = peer_pb2.PeerFrame
 
-#: Kinds of log entry. Appends with another one are refused (14, 15): 2 and 3 are PySyncObj's own entries of
-#: members and versions, which would be unpickled. Brokers of the first release refuse ``CONFIGURATION``, too.
+#: Appends with other kinds of entry are refused (faults 14, 15), because PySyncObj would unpickle its own
+#: kinds 2 and 3, for members and versions. Brokers of the first release refuse ``CONFIGURATION`` too.
 COMMAND = 0
 NO_OP = 1
 CONFIGURATION = 4
 _KINDS = frozenset((COMMAND, NO_OP, CONFIGURATION))
-#: What PySyncObj itself appends when it becomes leader.
+#: PySyncObj appends this command when it becomes the leader.
 STOCK_NO_OP = b"\x01"
 
 
 class Command(NamedTuple):
-    """The content of a log entry; what PySyncObj carries as an opaque command."""
+    """Holds a log entry's content, which PySyncObj treats as opaque."""
 
     kind: int
     data: bytes

@@ -1,7 +1,6 @@
-"""Frames on their way out: some at once, some only after the turn's commit.
+"""Sends frames to peers, either at once or after the turn's flush.
 
-What confirms or follows from a write (acks, votes, vote requests) is held
-until the transaction with that write is durable.
+Acks, votes and vote requests depend on a write, so they are held until that write is durable.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ class Outbox:
                 self._held[before[0]] = None
             self._last_ack[node_id] = (len(self._held), match)
         else:
-            # Never merge acks across another frame: order is kept.
+            # Acks are never merged across another frame, which would change the order.
             self._last_ack.pop(node_id, None)
         self._held.append((node_id, frame))
 

@@ -1,4 +1,4 @@
-"""Which followers a leader may feed in batches, and for how long their batches may wait.
+"""Decides which followers a leader may feed in batches, and how long their batches may wait.
 
 With small records a follower's cost lies in the wake-up, the fsync and the turn, not in the bytes. A commit
 needs only the fastest majority. So while nobody reads from a follower, the leader saves its work in two ways:

@@ -16,7 +16,7 @@ ENTRY_OVERHEAD = 16 * 1024
 
 @dataclass(slots=True)
 class Proposal:
-    """One proposed operation.
+    """Holds one proposed operation.
 
     Attributes:
         origin: the peer that forwarded it, or None for a local caller.
@@ -91,7 +91,7 @@ class ProposalQueue:
 
 @dataclass(slots=True)
 class Waiting:
-    """The proposals of one appended entry, in its order; None where one was given up."""
+    """Holds the proposals of one appended entry in order, with None in place of expired ones."""
 
     term: int
     appended_at: float
@@ -101,7 +101,7 @@ class Waiting:
 
 
 class Waiters:
-    """Appended entries of ours whose outcome is not known yet, by log index."""
+    """Tracks, by log index, the entries that this node appended and whose outcome is not known yet."""
 
     def __init__(self) -> None:
         self._by_index: dict[int, Waiting] = {}

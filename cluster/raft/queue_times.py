@@ -1,4 +1,4 @@
-"""How long operations wait before they are appended to the log, and how fast the disk is."""
+"""Measures how long operations wait before they are appended to the log, and how fast the disk is."""
 
 from __future__ import annotations
 

@@ -117,7 +117,7 @@ class ReadRequests:
         return True
 
     def give_up_waiting(self, patience: float, now: float) -> None:
-        """Fail reads for lack of a leader: those of peers, late ones, and those queued by ``patience``."""
+        """Fail reads for lack of a leader if they are a peer's, expired, or older than ``patience``."""
         fresh: deque[Read] = self._reads.fresh
         while fresh:
             read = fresh[0]

@@ -1,4 +1,4 @@
-"""Read barriers: the log index a linearizable read has to see (20).
+"""Tracks read barriers, which find the log index that a linearizable read must see (fault 20).
 
 A leader confirms that it still leads by a round of appends that started after
 the read came; the round's number is echoed in every reply. Followers ask the
@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class Read:
-    """One barrier. ``origin`` is the peer that asked, None for our own callers."""
+    """Holds one read barrier. ``origin`` is the peer that asked, or None for a local caller."""
 
     token: object
     deadline: float
@@ -25,7 +25,7 @@ class Read:
 
 @dataclass(slots=True)
 class Round:
-    """Reads that wait for one round of appends to be answered by a majority."""
+    """Holds the reads that wait for one round of appends to be answered by a majority."""
 
     number: int
     index: int
@@ -34,7 +34,7 @@ class Round:
 
 @dataclass(slots=True)
 class Asked:
-    """Reads of a follower that wait for the leader's answer."""
+    """Holds the reads of a follower that wait for the leader's answer."""
 
     leader: str
     reads: list[Read]
@@ -42,12 +42,12 @@ class Asked:
 
 @dataclass(slots=True)
 class ReadBarriers:
-    """All reads under way, by what they wait for. ``fresh`` may be added to by any thread."""
+    """Holds all pending reads by their stage. Any thread may add to ``fresh``."""
 
     fresh: deque[Read] = field(default_factory=deque)
     rounds: deque[Round] = field(default_factory=deque)
     asked: dict[int, Asked] = field(default_factory=dict)
-    #: Confirmed, and waiting to be visible here: (index, read), in no order.
+    #: The confirmed reads whose index is not visible here yet, as unordered (index, read) pairs.
     confirmed: list[tuple[int, Read]] = field(default_factory=list)
 
     @property

@@ -1,4 +1,4 @@
-"""What callers ask of the engine: operations and read barriers, here or by way of the leader.
+"""Carries out callers' operations and read barriers, on this node or through the leader.
 
 Every request ends in exactly one answer: its result, or an error that says
 whether anything was done. None outlives its deadline.
@@ -40,7 +40,7 @@ logger = logging.getLogger(__name__)
 
 #: The seconds between checks of whether a leader still holds back appends.
 _LOOK_AGAIN = 0.005
-#: What an operation costs on disk beside its bytes: index rows, producer state.
+#: The additional disk bytes of an operation, for index rows and producer state.
 _OP_OVERHEAD = 512
 
 
@@ -58,7 +58,7 @@ class Requests:
         self.waiters = Waiters()
         self.queue_clock = QueueClock()
         self.reads = ReadBarriers()
-        #: No room for records: appends are refused.
+        #: The store has no room for records, so appends are refused.
         self.storage_full = False
         #: The bytes that may be appended before the next check of free space.
         self.room = 1 << 62
@@ -126,7 +126,7 @@ class Requests:
     # -- the turn ---------------------------------------------------------------------
 
     def append_proposals(self, now: float) -> None:
-        """Put what waits into the log (leader), or send it to the leader, or let it wait for one."""
+        """Append the waiting proposals as the leader, forward them to the leader, or wait for a leader."""
         core = self._core
         if core.leading:
             self._settle_uncommitted(core.commit_index)

@@ -1,7 +1,7 @@
-"""A leader's appends to its followers: windows, batches, heartbeats, rounds.
+"""Sends a leader's entries and heartbeats to its followers, with flow control and batching.
 
-Replaces PySyncObj's sender, which sends the whole in-flight window again after
-every ack (2) and slices the whole tail of the log for every message.
+This replaces PySyncObj's sender, which resends the whole in-flight window after every ack (fault 2), and
+slices the whole tail of the log for every message.
 """
 
 from __future__ import annotations
@@ -167,7 +167,7 @@ class Shipper:
     def _entries(
         self, follower: Follower, last: int, commit: int, now: float, made: dict[tuple[int, int], _Made]
     ) -> bool:
-        """Send one frame of entries; True when another may follow it at once."""
+        """Send one frame of entries, and tell whether another may follow at once."""
         core = self._core
         next_index = core.next_index(follower)
         item = made.get((next_index, commit))

@@ -1,4 +1,4 @@
-"""What all parts of the core share: PySyncObj's private state, ours beside it, and how both are read."""
+"""Declares the state that all parts of the core share, including PySyncObj's private attributes."""
 
 from __future__ import annotations
 
@@ -177,11 +177,11 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return 0 if follower.joining and follower.connected else None
 
     def append(self, entry: bytes) -> int:
-        """Append one command of ours; returns its index. Leader only."""
+        """Append a command as the leader, and return its index."""
         return self._append(Command(COMMAND, entry))
 
     def append_configuration(self, content: bytes) -> int:
-        """Append a configuration; returns its index. Leader only."""
+        """Append a configuration as the leader, and return its index."""
         return self._append(Command(CONFIGURATION, content))
 
     def _append(self, command: Command) -> int:

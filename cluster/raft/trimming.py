@@ -28,7 +28,7 @@ class Trimming:
         self._core = core
         self._snapshots = snapshots
         self._step = min(core.settings.keep_entries, _STEP)
-        #: The last ``standby_index`` of another leader. Until one has spoken, any entry may be needed.
+        #: The last ``standby_index`` from another leader. Until the first arrives, any entry may be needed.
         self._heard = core.journal.base_index
         #: The last ``standby_index`` of any leader, which may have been this broker.
         self._announced = self._heard

@@ -1,4 +1,4 @@
-"""Elections: who is asked, who is granted what, and what becoming or ceasing to be a leader means."""
+"""Requests and grants votes, and handles the start and the end of leadership."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from holdfast.errors import InternalError
 
 
 class Voting(RaftParts):
-    """PySyncObj runs the election; this decides when it may, and carries its messages."""
+    """Decides when PySyncObj may run an election, and carries its messages."""
 
     _votes: set[tuple[int, str]]
     _transfer_asked: bool

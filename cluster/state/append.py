@@ -45,7 +45,7 @@ def apply_append(
     """Store the batches, which lie one after the other in the entry's blob.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the append was refused, and nothing was written.
         StorageError: the store failed.
     """
     checked = check_append(context, op, blob_start, blob_length)
@@ -134,7 +134,7 @@ def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, b
         blob_length: the exact total length of the batches.
 
     Raises:
-        HoldfastError: refused.
+        HoldfastError: the append is refused.
     """
     w, limits, catalog = context.w, context.limits, context.catalog
     topic_id, producer_id, epoch, batches = op.topic_id, op.producer_id, op.producer_epoch, op.batches

@@ -1,4 +1,4 @@
-"""How far consumer groups may fall behind in a topic, as the topic's row keeps it."""
+"""Checks and encodes the limits on how far groups may fall behind in a topic."""
 
 from __future__ import annotations
 

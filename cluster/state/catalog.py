@@ -1,4 +1,4 @@
-"""Topic rows by id and partition states, cached: every append needs them."""
+"""Caches the topic rows and partition states that every append needs."""
 
 from __future__ import annotations
 

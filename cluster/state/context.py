@@ -1,4 +1,4 @@
-"""What the operations of one entry share while it is applied."""
+"""Defines the context that the operations of one entry share while it is applied."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from holdfast.storage.port import Writer
 
 @dataclass(slots=True)
 class EntryContext:
-    """One entry being applied.
+    """Holds the inputs and the effects of the entry that is being applied.
 
     Attributes:
         level: the feature level by whose rules it is applied.
-        time_us: the entry's stamped time, the only clock there is.
+        time_us: the entry's stamped time, which is the only clock that rules may use.
         touched: (topic id, partition) of each log whose end moved, or that was rewritten.
         topics_changed: a topic may have been created, changed or deleted.
-        groups_changed: groups whose definition or positions somebody else than their coordinator
-            has changed; it reads their rows anew.
+        groups_changed: groups whose definition or positions were changed from outside their coordinator,
+            which must then reload their rows.
         access_changed: grants or tokens were given or taken.
         stored: batches stored and not yet counted as references to the entry.
         stored_weight: the sum of their ``IndexRow.weight``.

@@ -43,14 +43,13 @@ class ApplyError(Exception):
 
 @dataclass(slots=True)
 class Applied:
-    """What an entry gave.
+    """Holds the results and the effects of an applied entry.
 
     Attributes:
         results: one per operation, in order.
         touched: (topic id, partition) of each log whose end moved, or that was rewritten.
         topics_changed: a topic may have been created, changed or deleted.
-        groups_changed: groups whose definition or positions somebody else than their coordinator
-            has changed.
+        groups_changed: groups whose definition or positions were changed from outside their coordinator.
         access_changed: grants, tokens or quotas were given or taken.
     """
 

@@ -1,4 +1,4 @@
-"""Results of operations as messages."""
+"""Builds the protobuf messages for the results of operations."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Idempotence: is a producer's batch new, a retry, or out of order?
+"""Decides whether a producer's batch is new, a retry, or out of order.
 
-Pure decisions over a producer's row; sequences count records per producer and
+The functions are pure. Sequences count records per producer and
 partition, from 0 in each epoch.
 """
 
@@ -26,7 +26,7 @@ def check_sequence(row: ProducerRow | None, epoch: int, base: int, count: int) -
 
     Raises:
         ProducerFencedError: a higher epoch has written already.
-        SequenceGapError: it is neither next nor wholly stored.
+        SequenceGapError: the batch is neither next nor wholly stored.
         InvalidArgumentError: the sequence is beyond 63 bits.
     """
     end = base + count

@@ -45,8 +45,8 @@ def settle(
     harmless, but a retry counts each time.
 
     Raises:
-        HoldfastError: refused, nothing was written. STALE_GROUP: the leader was
-            wrong about what is to become of a dead letter's record.
+        HoldfastError: the operation was refused, and nothing was written. STALE_GROUP means that the leader
+            made a dead letter from outdated rows.
         StorageError: the store failed.
     """
     check_size(op.flows, context.limits)
