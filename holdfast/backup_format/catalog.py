@@ -19,7 +19,7 @@ from holdfast.file_stores.layout import MARKER, OBJECT_NAME, holds_other_files, 
 from holdfast.file_stores.port import Target
 from holdfast.v1 import cluster_pb2
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("holdfast.backup.catalog")
 
 #: Of the files. A program reads those up to its own.
 FORMAT = 1

@@ -241,7 +241,7 @@ async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763
     await define(system, start=start, **kind)
     await bus.create_topic("copy", partitions=1)
     await bus.set_route("r", "cold", to="copy", start=start)
-    with logged(name="holdfast.rpc.features.archive") as warnings:
+    with logged(name="holdfast.rpc.runtime.chunk_cache") as warnings:
         async with bus.join("g") as member:
             group, plain, merged, _ = await asyncio.gather(
                 take(member, 5),

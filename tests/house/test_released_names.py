@@ -13,6 +13,8 @@ import holdfast
 from holdfast.chaos import released
 
 LOGGERS = {
+    "holdfast.backup.catalog": "holdfast.backup_format.catalog",
+    "holdfast.backup.taking": "holdfast.client.calls.backup_taking",
     "holdfast.client.credentials": "holdfast.client.transport.credentials",
     "holdfast.client.forking": "holdfast.client.process.forking",
     "holdfast.client.group_stream": "holdfast.client.consuming.group_stream",

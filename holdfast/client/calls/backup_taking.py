@@ -23,7 +23,7 @@ from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededErro
 from holdfast.file_stores.port import Target
 from holdfast.v1 import cluster_pb2
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("holdfast.backup.taking")
 
 BACKUP: Method[cluster_pb2.BackupRequest, cluster_pb2.BackupPart] = Method(
     "Cluster", "Backup", cluster_pb2.BackupPart

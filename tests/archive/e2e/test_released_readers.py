@@ -101,7 +101,7 @@ async def test_a_client_that_knows_no_salts_takes_a_complete_backup(tmp_path):
 
 RELEASED_BROKER = """
 import asyncio, os, holdfast
-from holdfast.rpc.process.broker import Broker
+from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
 
 async def main():
