@@ -1,4 +1,4 @@
-"""Decides what it takes to read through a group, or to define one."""
+"""Decides which grants a caller needs to read through a group, or to define one."""
 
 from __future__ import annotations
 
@@ -62,11 +62,11 @@ class MemberAccess:
 def to_consume(
     reader: Reader, group: str, topics: Iterable[str], wanted: bus_pb2.GroupDefinition | None
 ) -> list[Need]:
-    """What a member needs: the group, and each topic and pattern that it reads.
+    """Return the grants that a member needs for its group, and for each topic and pattern that it reads.
 
     Args:
-        topics: that a member names without defining anything.
-        wanted: makes the group when it is not there, or redefines one that nobody has defined.
+        topics: the topics that a member without a definition names.
+        wanted: the member's definition, which applies if the group is missing or only implicitly defined.
     """
     needs = [Need("consume", "group", group)]
     row = groups.read(reader, group)
@@ -87,10 +87,10 @@ def to_consume(
 
 
 def to_define(policy: Policy, group: str, definition: Definition) -> Iterator[Need]:
-    """What it takes to define a group: others read by it, and it writes dead letters."""
+    """Yield the grants needed to define a group, which lets members read topics and writes dead letters."""
     yield Need("manage", "group", group)
     dead = definition.dead_letter_topic
-    # Dead letters are copies of records: who may read them must be allowed to read the originals.
+    # Dead letters are copies, so a caller that may read them must also be allowed to read the originals.
     reads_copies = bool(dead) and policy.may(Need("consume", "topic", dead))
     for name in (*definition.topics, *definition.patterns):
         need = Need("consume", "topic", name)

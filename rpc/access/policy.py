@@ -1,4 +1,4 @@
-"""Whether the caller of a call may do something, by the grants that this node knows."""
+"""Authorises calls by the grants that this node knows."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from holdfast.rpc.settings import Auth
 from holdfast.storage.port import Store
 
 Action = Literal["publish", "consume", "manage"]
-#: How long grants may take to be shown by this node's store, seconds.
+#: The seconds to wait until this node's store shows a change of grants.
 _CATCH_UP_S = 5.0
-#: What grants call the cluster itself.
+#: Grants use this name for the cluster itself.
 CLUSTER = "*"
-#: For callers who came in by a port that asks for nothing, or with nothing to show.
+#: This hint is for anonymous callers, who used the plain-text port or sent no credentials.
 _PROOFS = "Tokens are accepted at the plain-text port + 2, and certificates at the plain-text port + 3"
-#: For who has set auth.required too early.
+#: This hint is for operators who set auth.required before they named an administrator.
 _NO_ADMINISTRATOR = "Nobody is an administrator yet: name one in the brokers' setting auth.admins"
 
 
 class Need(NamedTuple):
-    """Something a caller has to be allowed.
+    """Describes a permission that a caller needs.
 
     Attributes:
-        action: None: anything at all, so that it may see the name.
+        action: with None, any grant on the name is enough, because the caller only wants to see it.
     """
 
     action: Action | None
@@ -42,19 +42,19 @@ class Need(NamedTuple):
     name: str
 
 
-#: Of brokers, members, backups, grants and tokens.
+#: This permission covers brokers, members, backups, grants and tokens.
 ADMINISTER = Need("manage", "cluster", CLUSTER)
-#: Brokers alone write the trail of who changed what.
+#: No caller has this permission, because only brokers write the audit trail.
 WRITE_TRAIL = Need("publish", "topic", AUDIT_TOPIC)
 #: Only administrators may change or delete the trail, whichever patterns fit its name.
 _MANAGE_TRAIL = Need("manage", "topic", AUDIT_TOPIC)
 
 
 class Held:
-    """What an open call needs for as long as it lasts.
+    """Holds the permissions that a call needs for as long as it is open.
 
     Attributes:
-        again: works out anew what it needs, where that may change under it.
+        again: recomputes the permissions, if they can change during the call.
     """
 
     __slots__ = ("again", "needs")
@@ -64,18 +64,16 @@ class Held:
         self.again: Callable[[], Iterable[Need]] | None = None
 
 
-#: Of the call that this task serves; None: it does not last.
+#: The permissions of the call that this task serves, or None if the call is not long-lived.
 HELD: ContextVar[Held | None] = ContextVar("holdfast_held", default=None)
 
 
 class Policy:
-    """Decides by grants; event loop only. Whoever hears of a change calls ``catch_up``.
+    """Checks grants, on the event loop only. Call ``catch_up`` after grants have changed.
 
     Args:
-        store: read when grants have changed.
-        bridge: tells when that is.
-        auth: the settings.
-        refusals: hears of each; None: nobody does.
+        bridge: reports changes of the grants, which are then read from ``store``.
+        refusals: an optional log of refusals.
     """
 
     def __init__(
@@ -93,16 +91,16 @@ class Policy:
         self._bridge = bridge
         self._confirmation = Confirmation(bridge)
         self.refusals = refusals
-        #: By the settings.
+        #: The administrators that the settings name.
         self.administrators = tuple(filter(None, map(str.strip, auth.admins.split(","))))
         self._rules: Rules | None = None
-        #: The log index of the change that they hold.
+        #: The log index of the last change that ``_rules`` includes.
         self._index = -1
         self._reading = asyncio.Lock()
 
     @property
     def rules(self) -> Rules:
-        """All grants, with those that the settings make, as they were read last."""
+        """Return all grants as last read, including those from the settings."""
         if self._rules is None:
             self._rules = self._read()
         return self._rules
@@ -121,7 +119,7 @@ class Policy:
         async with self._reading:
             while self._index != (index := self._bridge.progress.access_index):
                 await self._bridge.wait_applied(index, _CATCH_UP_S)
-                # There may be a hundred thousand: publishes go on meanwhile.
+                # A thread reads the grants, so that a hundred thousand of them do not hold up publishes.
                 self._rules = await asyncio.to_thread(self._read)
                 self._index = index
 
@@ -132,7 +130,7 @@ class Policy:
 
     @property
     def knows_caller(self) -> bool:
-        """Tell whether the caller has proved who it is, or has a grant as one who has not."""
+        """Tell whether the caller is authenticated, or anonymous callers are allowed anything."""
         return not self.refuses or bool(CALLER.get().known_by) or self.rules.knows(ANONYMOUS)
 
     def may(self, need: Need) -> bool:
@@ -156,7 +154,7 @@ class Policy:
         return not self.refuses and self.refuse(need) is None
 
     def allows(self, identity: str, need: Need) -> bool:
-        """Whether somebody may do something."""
+        """Tell whether an identity has a permission."""
         if need.action is None:
             return self.rules.allows_some(identity, need.kind, need.name)
         return self.grant_for(identity, need) is not None
@@ -200,10 +198,10 @@ class Policy:
         return [need for need in needs if not self.allows(identity, need)]
 
     async def demand(self, needs: Iterable[Need]) -> None:
-        """Return when the caller may do all of this, and remember for an open call that it has to.
+        """Require these permissions of the caller, and remember them for later checks of an open call.
 
         Raises:
-            PermissionDeniedError, UnauthenticatedError: it may not; the missing grant is named.
+            PermissionDeniedError, UnauthenticatedError: a grant is missing, and the error names it.
             HoldfastError: no leader says whether a newer grant allows it.
         """
         needs = tuple(needs)
@@ -220,7 +218,7 @@ class Policy:
 
 
 def refusal(identity: str, need: Need) -> HoldfastError:
-    """What a caller is told that may not do something: the missing grant, and the command that gives it."""
+    """Build the error for a missing permission, which names the grant and the command that gives it."""
     if need == WRITE_TRAIL:
         return PermissionDeniedError(
             f"only the brokers write to {AUDIT_TOPIC}",

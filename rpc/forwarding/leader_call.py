@@ -1,4 +1,4 @@
-"""A follower's part in calls that only the leader can answer: passed on to it, bytes untouched."""
+"""Forwards calls that only the leader can answer, without parsing their bytes."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ from holdfast.rpc.node.handlers import Context, Req, Unary, parse
 from holdfast.rpc.node.status import abort
 from holdfast.rpc.node.topology import Topology
 
-#: The error of a call whose answer was lost on the way.
+#: Builds the error for a call whose answer was lost, from the leader's address.
 Lost = Callable[[str], HoldfastError]
 
 
 class LeaderCall:
-    """Unary and server-streaming calls that are passed on to the leader.
+    """Forwards unary and server-streaming calls to the leader.
 
-    Statuses come back as the leader gave them. A call that was passed on once is
-    not passed on again: two nodes that disagree about the leader would do it for ever.
+    The leader's status is returned unchanged. A call is forwarded only once, because two nodes that disagree
+    about the leader would otherwise forward it forever.
 
     Args:
-        bridge: who leads.
-        topology: where it takes calls.
+        bridge: reports which node leads.
+        topology: gives the leader's address.
         connect: makes a channel to a client address.
     """
 
@@ -49,7 +49,7 @@ class LeaderCall:
 
     @property
     def leads(self) -> bool:
-        """Whether this node is the leader: then it answers itself."""
+        """Tell whether this node is the leader, and so answers calls itself."""
         return self._bridge.progress.role is Role.LEADER
 
     def handler(
@@ -61,7 +61,7 @@ class LeaderCall:
         *,
         changes: bool = True,
     ) -> grpc.RpcMethodHandler[bytes, bytes]:
-        """Make the handler of a call that the leader answers: here if this node leads, see ``unary``."""
+        """Make a handler that answers a call here if this node leads, and forwards it otherwise."""
 
         async def handle(raw: bytes, context: Context) -> bytes:
             try:
@@ -72,9 +72,9 @@ class LeaderCall:
                 return (await behaviour(parse(kind, raw), timeout)).SerializeToString()
             except RemoteStatusError as error:
                 await error.pass_on(context)
-                raise AssertionError("abort returned") from None  # it always raises
+                raise AssertionError("abort returned") from None  # `pass_on` always raises.
             except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-                del raw  # see abort
+                del raw  # `abort` explains why the request is freed first.
                 await abort(context, error)
 
         return grpc.unary_unary_rpc_method_handler(handle)
@@ -82,12 +82,12 @@ class LeaderCall:
     async def unary(
         self, path: str, raw: bytes, context: Context, timeout: float, *, changes: bool = True
     ) -> bytes:
-        """The leader's answer to a serialised request.
+        """Forward a serialised request, and return the leader's answer.
 
         Args:
             path: ``/package.Service/Method``.
             timeout: in seconds.
-            changes: the call changes something, so that one whose answer is lost may have done it.
+            changes: the call has effects, so a lost answer leaves its outcome unknown.
 
         Raises:
             RemoteStatusError: the leader refused it.
@@ -105,7 +105,7 @@ class LeaderCall:
         except grpc.aio.AioRpcError as error:
             raise failure(error, address, unknown_outcome if changes else no_leader) from error
         except asyncio.CancelledError:
-            # Our own task was cancelled, or the leader was given up.
+            # Either this task was cancelled, or a change of leader cancelled the call.
             if self._channel.given_up(call):
                 raise (unknown_outcome if changes else no_leader)(address) from None
             raise
@@ -113,7 +113,7 @@ class LeaderCall:
             self._channel.end(call)
 
     async def stream(self, path: str, raw: bytes, context: Context) -> AsyncGenerator[bytes, None]:
-        """The leader's answers to a serialised request.
+        """Forward a serialised request, and yield the leader's answers.
 
         Raises:
             RemoteStatusError: the leader refused it, or ended it with an error.
@@ -136,7 +136,7 @@ class LeaderCall:
             self._channel.end(call)
 
     async def close(self) -> None:
-        """End what is under way; its callers are told to go to another broker."""
+        """End the forwarded calls, so that their clients retry at another broker."""
         self._unlisten()
         await self._channel.close()
 

@@ -1,4 +1,4 @@
-"""One channel to whichever broker leads, and the calls on it that are passed on."""
+"""Keeps one channel to the current leader, and tracks the calls that are forwarded over it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _DETAILS_KEY = "grpc-status-details-bin"
 
 
 class RemoteStatusError(Exception):
-    """The leader ended the call with a Holdfast status, to be passed on as it is."""
+    """Carries the leader's Holdfast status, which is passed on to the client unchanged."""
 
     def __init__(self, error: grpc.aio.AioRpcError, details: bytes) -> None:
         super().__init__(error.details())
@@ -37,7 +37,7 @@ class RemoteStatusError(Exception):
 
 
 class LeaderChannel:
-    """The channel to the present leader, made when it is first needed, and the calls that go through it.
+    """Opens a channel to the current leader on first use, and tracks its calls.
 
     Args:
         connect: makes a channel to a client address.
@@ -48,19 +48,19 @@ class LeaderChannel:
         self._channel: grpc.aio.Channel | None = None
         self._address = ""
         self._making = asyncio.Lock()
-        #: Call -> address of the leader it goes to, and the channel.
+        #: Maps each call to its leader's address and its channel.
         self._calls: dict[Any, tuple[str, grpc.aio.Channel | None]] = {}
-        #: Channels of earlier certificates, whose last calls are under way.
+        #: The channels with outdated certificates that still have running calls.
         self._retired: set[grpc.aio.Channel] = set()
         self._closing: set[asyncio.Task[None]] = set()
 
     @property
     def active(self) -> int:
-        """Calls under way."""
+        """Return the number of running calls."""
         return len(self._calls)
 
     async def to(self, address: str) -> grpc.aio.Channel:
-        """The channel to this leader; one to another is closed."""
+        """Return the channel to this leader, and close any channel to a former leader."""
         async with self._making:
             old = self._channel
             if old is not None and self._address == address:
@@ -76,22 +76,22 @@ class LeaderChannel:
             return channel
 
     def add(self, call: Any, address: str) -> None:
-        """A call goes to the leader at this address, through the channel that ``to`` has just given."""
+        """Register a call on the channel that ``to`` has just returned."""
         self._calls[call] = address, self._channel
 
     def given_up(self, call: Any) -> bool:
-        """Whether ``leader_is`` ended the call."""
+        """Tell whether ``leader_is`` ended the call."""
         return call not in self._calls
 
     def end(self, call: Any) -> None:
-        """The call is over."""
+        """Forget a call, and cancel it if it still runs."""
         self._calls.pop(call, None)
         call.cancel()
         if self._retired:
             self._close_retired()
 
     def leader_is(self, address: str | None) -> None:
-        """Another leader is known: end the calls that go to the old one."""
+        """Cancel the calls to any broker other than the leader at ``address``."""
         for call, (there, _) in list(self._calls.items()):
             if there != address:
                 del self._calls[call]
@@ -118,10 +118,10 @@ class LeaderChannel:
 
 
 def leader_address(progress: Progress, topology: Topology, context: Context) -> str:
-    """Where the leader takes calls; not asked on the leader.
+    """Return the leader's client address. Only a node that does not lead calls this function.
 
     Raises:
-        NoLeaderError: none is known, or the node that passed the call on took this one for it.
+        NoLeaderError: no leader is known, or the call has been forwarded once already.
     """
     leader = progress.leader_id
     if leader is None or leader == topology.node_id:
@@ -134,7 +134,7 @@ def leader_address(progress: Progress, topology: Topology, context: Context) -> 
 
 
 def moved(leader: str | None, address: str | None) -> NoLeaderError:
-    """This node does not lead, or no longer."""
+    """Build the error that says that this node does not lead, and names the leader if it is known."""
     facts = {} if leader is None else {"leader": leader}
     if address is not None:
         facts["leader_address"] = address
@@ -143,7 +143,7 @@ def moved(leader: str | None, address: str | None) -> NoLeaderError:
 
 
 def status_details(error: grpc.aio.AioRpcError) -> bytes | None:
-    """What a Holdfast status says beyond code and text; None: the status is gRPC's own."""
+    """Return the details of a Holdfast status, or None if gRPC itself produced the status."""
     pairs: Any = error.trailing_metadata() or ()
     for key, value in pairs:
         if key == _DETAILS_KEY:

@@ -1,15 +1,12 @@
-"""The asyncio face of the engine.
+"""Connects the engine's thread to the asyncio event loop.
 
-The engine runs on its own thread and reports once or twice per turn; the bridge
-turns a report that somebody waits for into one ``call_soon_threadsafe``, which
-resolves every future and wakes every watcher of that turn. A report that nobody
-waits for is only noted: to wake the loop would cost it, and the engine that
-shares the interpreter with it, more than all the rest. Nothing here blocks and
-nothing here decides: it only carries.
+The engine reports once or twice per turn. If a task waits for a report, one ``call_soon_threadsafe`` resolves
+all futures and wakes all watches of that turn. Other reports are only stored, because waking the loop is the
+largest cost, also for the engine, which shares the interpreter. The bridge never blocks, and makes no
+decisions.
 
-A proposal cannot be taken back. When the coroutine that waits for one is
-cancelled (its client went away), the operation goes on to commit and only its
-answer is dropped; commits need no further shielding.
+A proposal cannot be withdrawn. If its coroutine is cancelled, the operation still commits and only its answer
+is dropped, so commits need no shielding.
 """
 
 from __future__ import annotations
@@ -43,16 +40,16 @@ logger = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-#: What an operation gave, and the log index it was applied at.
+#: An operation's result, and the log index at which it was applied.
 Outcome = tuple[log_pb2.OpResult, int]
 
-#: How long past its deadline a call may wait for the engine's own verdict. Only
-#: an engine that is stuck (a disk that does not answer) lets it run out.
+#: A call waits this long past its deadline for the engine's answer. Only a stuck engine takes longer, for
+#: example on a disk that hangs.
 _GRACE_S = 1.0
 _SWEEP_S = 0.25
-#: Damaged rows in the way of one read that are repaired before it is given up.
+#: A read fails after this many repairs of damaged rows.
 _MAX_REPAIRS = 16
-#: Calls given to the engine and not yet answered, before barriers are refused.
+#: Read barriers are refused while this many calls wait for the engine.
 MAX_PENDING = 32_768
 
 
@@ -73,7 +70,7 @@ async def _read_once(read: Callable[[], _T]) -> _T:
 
 
 class EnginePort(Protocol):
-    """What the bridge needs of the engine; all thread-safe."""
+    """Describes the engine's methods that the bridge uses. All are thread-safe."""
 
     def propose(self, op: bytes, token: object, deadline: float, term: int = 0) -> None: ...
 
@@ -94,7 +91,7 @@ class EnginePort(Protocol):
 
 
 class EngineBridge:
-    """Futures and wake-ups for one engine, on one event loop.
+    """Turns one engine's reports into futures and wake-ups on one event loop.
 
     It is the engine's ``ResultSink``: make the bridge first, hand it to the
     engine, then ``attach`` the engine. ``deliver`` is called on the engine
@@ -106,8 +103,8 @@ class EngineBridge:
         self._clock = clock
         self._engine: EnginePort | None = None
         self._progress = initial
-        self._last: Progress | None = None  # once closed
-        #: See ``_standing``: of the last report (engine's thread), and as listeners know it (loop).
+        self._last: Progress | None = None  # `close` sets this final report.
+        #: The ``_standing`` of the engine's last report, and the one that listeners last heard.
         self._standing: object = None
         self._told: object = None
         self._pending: dict[asyncio.Future[Completed], float] = {}
@@ -115,7 +112,7 @@ class EngineBridge:
         self._answered_index = 0
         #: Open watches have been told of every append up to this log index.
         self.reported_index = 0
-        #: Is told of each proposal, to measure how long it takes.
+        #: This optional callback gets each proposal, to measure how long it takes.
         self.on_propose: Callable[[asyncio.Future[Completed]], None] | None = None
         #: Runs the reads of ``read_repaired``. A node sets this to its cache of the archive.
         self.fetching: Fetching = _read_once
@@ -140,15 +137,14 @@ class EngineBridge:
         return self._clock.wall_us() if self._engine is None else self._engine.stamp_us()
 
     def last_stamp_us(self) -> int:
-        """Return the stamp of the newest entry that this node knows; 0: it knows none."""
+        """Return the stamp of the newest entry that this node knows, or 0."""
         return 0 if self._engine is None else self._engine.last_stamp_us()
 
     def propose(self, op: bytes, timeout: float, term: int = 0) -> asyncio.Future[Completed]:
         """Propose an operation framed by ``commands.encode_op``; ``timeout`` in seconds.
 
-        The future is never failed: pass what it gives to ``unwrap``. It may be
-        done before the effects are visible here. For the hot path; others use
-        ``submit``.
+        The future never has an exception, so pass its result to ``unwrap``. It may resolve before the effects
+        are visible here. This method is for the hot path; other callers use ``submit``.
 
         Args:
             term: see ``Engine.propose``.
@@ -178,10 +174,10 @@ class EngineBridge:
         return outcome
 
     async def ask(self, ask: Callable[[object, float], None], timeout: float) -> int:
-        """Ask the engine for something that ends as ``Completed``; the log index it came about at.
+        """Make a request that the engine answers with ``Completed``, and return the answer's log index.
 
         Args:
-            ask: is handed a token and a deadline on the engine's clock, for the engine.
+            ask: calls the engine with a token and a deadline on the engine's clock.
 
         Raises:
             HoldfastError: refused, or its outcome is not known.
@@ -194,7 +190,7 @@ class EngineBridge:
         return unwrap(await future)[1]
 
     async def barrier(self, timeout: float) -> int:
-        """The log index up to which everything acknowledged before the call is visible here.
+        """Wait until all writes acknowledged before this call are visible here, and return the log index.
 
         Raises:
             NoLeaderError: no leader could confirm it.
@@ -274,7 +270,7 @@ class EngineBridge:
 
     @property
     def progress(self) -> Progress:
-        """The engine's latest report; changes at any moment."""
+        """Return the engine's latest report, which the engine's thread may replace at any moment."""
         return self._last or self._progress
 
     @property
@@ -283,7 +279,7 @@ class EngineBridge:
 
     @property
     def pending(self) -> int:
-        """Calls given to the engine and not yet answered."""
+        """Return the number of calls that the engine has not answered yet."""
         return len(self._pending)
 
     async def wait_applied(self, index: int, timeout: float) -> None:
@@ -298,7 +294,7 @@ class EngineBridge:
         future: asyncio.Future[None] = self.loop.create_future()
         heapq.heappush(self._visible_waiters, (index, next(self._ticket), future))
         if self._progress.visible_index >= index:
-            # The engine got there since the look above, and saw nobody waiting.
+            # The engine reached the index after the first check, and may not have seen this waiter.
             self._release_visible()
         try:
             async with asyncio.timeout(timeout):
@@ -320,7 +316,7 @@ class EngineBridge:
         await self.wait_applied(self._answered_index, timeout)
 
     def watch(self, keys: Iterable[PartitionKey] = ()) -> Watch:
-        """Wake-ups when the given partitions change (appended to, trimmed or dropped)."""
+        """Open a watch that wakes when one of these partitions is appended to, trimmed or dropped."""
         return self._watches.open(keys)
 
     def wake_watches(self) -> None:
@@ -330,25 +326,25 @@ class EngineBridge:
     def listen(self, callback: Callable[[Progress], None]) -> Callable[[], None]:
         """Call back on the loop when term, role, leader, topics, grants or tokens have changed.
 
-        It may be called without a change, too. Returns the way to stop it.
+        The callback may also run without a change. The returned function unregisters it.
         """
         self._listeners.append(callback)
         return lambda: self._listeners.remove(callback)
 
     def inform(self, audience: Audience | None) -> None:
-        """Who, beside the watches, wants to know of partitions that changed; None: nobody."""
+        """Set or clear the audience that is told of changed partitions, in addition to the watches."""
         self._audience = audience
 
     def follow_groups(self, callback: Callable[[frozenset[str]], None] | None) -> None:
-        """Call back on the loop with groups that somebody else than their coordinator has changed.
+        """Register a callback for groups that were changed from outside their coordinator.
 
-        A definition was put, positions were sought, parked records restored, or a group was
-        deleted, through whichever node; this node's store shows it.
+        Such a change is a definition, a seek, a restore of parked records or a deletion, through any node.
+        The callback runs on the loop, once this node's store shows the change.
         """
         self._on_groups = callback
 
     def check_open(self) -> EnginePort:
-        """Raises what the bridge was closed with."""
+        """Return the engine, or raise an error if the broker is starting or the bridge is closed."""
         if self._closed is not None:
             raise self._closed.copy()
         if self._engine is None:
@@ -358,13 +354,13 @@ class EngineBridge:
     # -- the engine's side ---------------------------------------------------
 
     def deliver(self, completed: Sequence[Completed], progress: Progress) -> None:
-        """``ResultSink``: called on the engine thread."""
+        """Take a report on the engine's thread, and wake the event loop if a task waits for it."""
         if not self._note(completed, progress):
             return
         try:
             self.loop.call_soon_threadsafe(self._tell, completed, progress)
         except RuntimeError:
-            # The loop is closed: nobody is left to be told.
+            # A closed loop has no waiters left, so the report can be dropped.
             if not self.loop.is_closed():
                 raise
 
@@ -378,16 +374,15 @@ class EngineBridge:
         return self._audience is not None and self._audience.reads(touched)
 
     def report(self, completed: Sequence[Completed], progress: Progress) -> None:
-        """``deliver`` where there is no other thread."""
+        """Take a report as ``deliver`` does, from an engine that runs on the event loop's thread."""
         if self._note(completed, progress):
             self._tell(completed, progress)
 
     def _note(self, completed: Sequence[Completed], progress: Progress) -> bool:
-        """Take note of a report; True when somebody on the loop has to hear of it.
+        """Store a report, and tell whether the event loop must be woken for it.
 
-        Whoever begins to wait looks at ``progress`` (or at the store, which is committed by now)
-        once it can be seen here, and ``progress`` is set before anybody is looked for: one of
-        the two finds the other.
+        A waiter registers itself and then checks ``progress`` or the store. This method sets ``progress`` and
+        then checks for waiters. So at least one side sees the other, and no wake-up is lost.
         """
         if self._closed is not None:
             return False
@@ -404,7 +399,7 @@ class EngineBridge:
 
     def _tell(self, completed: Sequence[Completed], progress: Progress) -> None:
         if self._closed is not None:
-            return  # everyone has been told
+            return  # `close` has already failed all waiters.
         pending = self._pending
         for done in completed:
             future: asyncio.Future[Completed] = done.token  # type: ignore[assignment]
@@ -422,7 +417,7 @@ class EngineBridge:
                 self._audience.touch(touched)
         if progress.groups and self._on_groups is not None:
             self._on_groups(progress.groups)
-        # Never an older standing than ``progress`` has shown to others already.
+        # Listeners get the latest report, so that they never lag behind readers of ``progress``.
         latest = self._progress
         standing = _standing(latest)
         if standing != self._told:
@@ -470,7 +465,7 @@ class EngineBridge:
                 waiter.set_exception(self._closed.copy())
         self._visible_waiters.clear()
         self._watches.close(self._closed)
-        # Whoever follows the leadership learns that this node has no part in it any more.
+        # Listeners must learn that this node no longer leads, and knows no leader.
         self._last = last = replace(self._progress, role=Role.FOLLOWER, leader_id=None, touched=frozenset())
         self._tell_listeners(last)
 
@@ -479,7 +474,7 @@ class EngineBridge:
         for future, deadline in list(self._pending.items()):
             if deadline + _GRACE_S < now:
                 del self._pending[future]
-                if future.done():  # its caller went away
+                if future.done():  # The caller was cancelled.
                     continue
                 late = OutcomeUnknownError(
                     "no answer from the engine within the deadline; its disk may be stuck"
@@ -489,7 +484,7 @@ class EngineBridge:
 
 
 def _standing(progress: Progress) -> object:
-    """What those who listen hear of when it changes."""
+    """Return the fields of a report whose changes are announced to listeners."""
     return (
         progress.term,
         progress.role,
@@ -500,10 +495,10 @@ def _standing(progress: Progress) -> object:
 
 
 def unwrap(done: Completed) -> Outcome:
-    """The result and log index of a completed operation.
+    """Return the result and log index of a completed operation.
 
     Raises:
-        HoldfastError: what the engine or the state machine refused it with.
+        HoldfastError: the engine or the state machine refused the operation.
     """
     if done.error is not None:
         raise done.error

@@ -1,4 +1,4 @@
-"""Who makes the call that is being served, and through which port."""
+"""Identifies the caller of the current call, and the port that it used."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from holdfast.common.identities import ANONYMOUS
 
 
 class Port(Enum):
-    """A port for callers of one kind; the number says how far it is above the one for plain text."""
+    """Names a broker's client ports. Each value is the distance from the plain-text port."""
 
     PLAIN = 0
-    #: For callers with a token, or without any proof.
+    #: This port serves callers with a token, and anonymous callers.
     TLS = 2
-    #: For callers with a certificate.
+    #: This port serves callers with a certificate.
     CERTIFICATE = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Whoever made a call.
+    """Identifies a caller.
 
     Attributes:
-        known_by: what proved the identity; empty: nothing did.
-        port: through which it came in, at whichever broker.
-        token: id of its token; empty: it has none.
-        expires_at_us: when its token ends; 0: never.
+        known_by: the proof of the identity, or an empty string if there is none.
+        port: the kind of port at which the call first reached a broker.
+        token: the id of the caller's token, or an empty string.
+        expires_at_us: when the token expires, or 0 if it never does.
     """
 
     identity: str = ANONYMOUS
@@ -38,22 +38,18 @@ class Caller:
     expires_at_us: int = 0
 
 
-#: Whoever came in by plain text.
+#: The anonymous caller at the plain-text port.
 NOBODY = Caller()
-#: Of the call that this task serves.
+#: The caller whose call this task serves.
 CALLER: ContextVar[Caller] = ContextVar("holdfast_caller", default=NOBODY)
 
 
 def at_port(address: str, port: Port) -> str:
-    """Give the address of a broker's port of this kind.
-
-    Args:
-        address: host:port of its port for plain text; empty stays empty.
-    """
+    """Convert a broker's plain-text address to that of another port. An empty address stays empty."""
     host, colon, number = address.rpartition(":")
     return f"{host}:{int(number) + port.value}" if colon and port.value else address
 
 
 def as_told(address: str) -> str:
-    """Give a broker's address as the caller has to dial it, so that it finds the port for its kind."""
+    """Return a broker's address with the kind of port that the current caller uses."""
     return at_port(address, CALLER.get().port)

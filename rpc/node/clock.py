@@ -1,4 +1,4 @@
-"""The real clock, handed to everything below ``rpc``."""
+"""Provides the real clock for all layers below ``rpc``."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ class SystemClock:
 
     __slots__ = ()
 
-    #: Seconds, never going back. Asked thirty times for one publish: nothing in between.
+    #: One publish reads this clock thirty times, so the function has no wrapper.
     monotonic = staticmethod(time.monotonic)
 
     def wall_us(self) -> int:
-        """Microseconds since the Unix epoch."""
+        """Return the microseconds since the Unix epoch."""
         return time.time_ns() // 1000

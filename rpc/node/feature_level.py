@@ -14,8 +14,8 @@ from holdfast.cluster.state.later_fields import missing_feature
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Store
 
-#: How long a new cluster may take to reach its feature level, and between two looks, seconds. No upgrade is
-#: waited for more than once.
+#: The seconds that a new cluster may take to reach its feature level, and the seconds between checks. The
+#: broker waits only once, so that a long upgrade does not delay every call.
 _RISES_S = 5.0
 _LOOK_S = 0.05
 
@@ -24,7 +24,7 @@ class FeatureLevel:
     """Tracks the feature level of the cluster.
 
     Args:
-        status: how the level stands, as this node sees it.
+        status: returns the level's status, as this node sees it.
         confirm: returns when the store shows all that was acknowledged before.
         damaged: is told when the row that holds the level is damaged.
     """
@@ -40,10 +40,9 @@ class FeatureLevel:
         self._status = status
         self._confirm = confirm
         self._damaged = damaged
-        #: Until when it is waited for, by the event loop's clock; the first caller sets it. Whoever calls
-        #: again because of its own deadline does not begin anew.
+        #: The loop time at which the wait ends. The first caller sets it, so a retry does not restart it.
         self._end: float | None = None
-        #: It was waited for in vain: an upgrade is under way, and that may take days.
+        #: The wait has failed, which means that an upgrade is under way and may take days.
         self._upgrades = False
 
     @property
@@ -85,7 +84,7 @@ class FeatureLevel:
         while self.present < level and not self._upgrades:
             if self._end is None:
                 self._end = loop.time() + _RISES_S
-            # Who blocks the level may just be starting.
+            # A broker that holds the level back may just be starting.
             self._upgrades = self._status().rises_at_us > 0 or loop.time() >= self._end
             if not self._upgrades:
                 await asyncio.sleep(_LOOK_S)

@@ -1,4 +1,4 @@
-"""Generic method handlers: serializers and error mapping are ours.
+"""Builds gRPC method handlers that do their own serialisation and error mapping.
 
 Requests arrive as bytes and are parsed here, so that a message that does not
 parse is the caller's error with details, and not an internal one of gRPC.
@@ -17,15 +17,12 @@ from holdfast.rpc.node.status import abort, invalid
 Req = TypeVar("Req", bound=Message)
 Context = grpc.aio.ServicerContext[Any, Any]
 
-#: Unary calls: the parsed request and the time left, in seconds.
+#: A unary method takes the parsed request and the seconds that are left.
 Unary = Callable[[Req, float], Awaitable[Message]]
 
 
 def parse(kind: type[Req], raw: bytes) -> Req:
-    """
-    Raises:
-        InvalidArgumentError: the bytes are no such message.
-    """
+    """Parse a request, or raise ``InvalidArgumentError`` if the bytes are not such a message."""
     try:
         return kind.FromString(raw)
     except DecodeError:
@@ -35,7 +32,7 @@ def parse(kind: type[Req], raw: bytes) -> Req:
 def unary(
     kind: type[Req], behaviour: Unary[Req], default_timeout: float
 ) -> grpc.RpcMethodHandler[bytes, bytes]:
-    """A unary call with the deadline and errors every call has."""
+    """Make the handler of a unary call, with the default deadline and the mapping of errors."""
 
     async def handle(raw: bytes, context: Context) -> bytes:
         try:
@@ -43,7 +40,7 @@ def unary(
             response = await behaviour(parse(kind, raw), default_timeout if left is None else left)
             return response.SerializeToString()
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            del raw  # see abort
+            del raw  # `abort` explains why the request is freed first.
             await abort(context, error)
 
     return grpc.unary_unary_rpc_method_handler(handle)
@@ -52,7 +49,7 @@ def unary(
 def server_stream(
     kind: type[Req], behaviour: Callable[[Req, Context], AsyncIterator[Message | bytes]]
 ) -> grpc.RpcMethodHandler[bytes, bytes]:
-    """A call answered by a stream of messages or of serialised ones."""
+    """Make the handler of a call that streams messages, which may already be serialised."""
 
     async def handle(raw: bytes, context: Context) -> AsyncIterator[bytes]:
         response: Message | bytes | None = None
@@ -62,7 +59,7 @@ def server_stream(
         except grpc.aio.AbortError:
             raise
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            del raw, response  # see abort
+            del raw, response  # `abort` explains why the messages are freed first.
             await abort(context, error)
 
     return grpc.unary_stream_rpc_method_handler(handle)

@@ -1,4 +1,4 @@
-"""Topics by name, as the event loop needs them: hot, and right soon enough.
+"""Caches topics by name for the event loop.
 
 A row is kept until an entry that changes topics has been applied, so a publish pays a
 dictionary look-up.
@@ -36,11 +36,11 @@ class TopicCache:
         self._seen = -1
 
     def cached(self, name: str) -> TopicRow | None:
-        """The topic as this node knows it; None when it knows none of this name."""
+        """Return a topic as this node knows it, or None."""
         progress = self._bridge.progress
         if progress.topics_index != self._seen:
             self._rows.clear()
-            # Applied, and not visible yet: what is read now is not to be kept.
+            # Until the change is visible, reads return the old rows, which must not stay cached.
             self._seen = progress.topics_index if progress.visible_index >= progress.topics_index else -1
         row = self._rows.get(name)
         if row is None and name and len(name) <= MAX_NAME and name.isascii():
@@ -51,14 +51,14 @@ class TopicCache:
         return row
 
     async def find(self, name: str, timeout: float) -> TopicRow:
-        """The topic; before it is called unknown, the leader is asked what was acknowledged.
+        """Return a topic. Catch up with the leader before reporting it as unknown.
 
         That way a topic created through one node can be used through another at once.
 
         Raises:
             InvalidArgumentError: no name was given, or one no topic can have.
             UnknownTopicError: there is no such topic.
-            NoLeaderError, DeadlineExceededError: it cannot be known now.
+            NoLeaderError, DeadlineExceededError: no leader confirmed that the topic is missing.
         """
         if not name:
             raise invalid("topic", "the topic's name is missing")

@@ -1,4 +1,4 @@
-"""Who is in the cluster and where: what this node tells clients and peers."""
+"""Tracks the cluster's members and addresses, which this node reports to clients and peers."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from holdfast.rpc.settings import Settings
 
 
 class Topology:
-    """Members and their addresses: those of the settings, then those of the log.
+    """Gives the members and their addresses, first from the settings and later from the log.
 
-    This node's own are set once its ports are known.
+    This node's own addresses are set once its ports are bound.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -36,12 +36,12 @@ class Topology:
 
     @property
     def configuration(self) -> Configuration:
-        """The newest one that this node knows."""
+        """Return the newest configuration that this node knows."""
         return self.founding if self._newest is None else self._newest()
 
     @property
     def founding(self) -> Configuration:
-        """The members that the settings name; none for a broker that waits to be added."""
+        """Return the members that the settings name; none for a broker that waits to be added."""
         if self.joins:
             return Configuration(())
         others = (Member(node, m.client, m.peer) for node, m in self._settings.members.items())
@@ -49,7 +49,7 @@ class Topology:
 
     @property
     def own(self) -> Member:
-        """This node as the other brokers reach it; without an address that it does not know.
+        """Return this node as other brokers reach it. An unknown address is left empty.
 
         ``advertise`` may be meant for clients outside and mean nothing to brokers, so `members` go first.
         """
@@ -67,11 +67,11 @@ class Topology:
 
     @property
     def node_ids(self) -> tuple[str, ...]:
-        """All members, sorted; none for a broker that waits to be added."""
+        """Return the sorted ids of all members; none for a broker that waits to be added."""
         return tuple(member.node_id for member in self.configuration.members)
 
     def client_address(self, node_id: str | None) -> str | None:
-        """host:port for clients of that node; None for one that is not known."""
+        """Return a node's host:port for clients, or None if the node is unknown."""
         if node_id is None:
             return None
         if node_id != self.node_id:
@@ -81,7 +81,7 @@ class Topology:
         return self._client.get(node_id)
 
     def peer_address(self, node_id: str) -> str | None:
-        """host:port for other brokers."""
+        """Return a node's host:port for other brokers, or None if the node is unknown."""
         if node_id != self.node_id:
             member = self.configuration.member(node_id)
             if member is not None and member.peer:
@@ -89,10 +89,10 @@ class Topology:
         return self._peer.get(node_id)
 
     def set_own_client_address(self, address: str) -> None:
-        """The port is known once it is bound."""
+        """Set this node's client address, once its port is bound."""
         self._client[self.node_id] = address
 
 
 def _known(address: str) -> str:
-    """An address whose port is picked at each start is none for others."""
+    """Return an address, or an empty string if its port is chosen anew at each start."""
     return "" if address.endswith(":0") else address

@@ -1,4 +1,4 @@
-"""Who waits for which partitions to change: replays that follow, one ``Watch`` each."""
+"""Wakes readers when partitions change. Each replay that follows a topic has one ``Watch``."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ PartitionKey = tuple[int, int]
 
 
 class Audience(Protocol):
-    """Readers of many partitions at a time."""
+    """Describes a set of readers that wait for changes of partitions."""
 
     def reads(self, keys: Iterable[PartitionKey], /) -> bool:
-        """Whether anybody reads one of them; from any thread."""
+        """Tell whether any reader reads one of these partitions. Any thread may call this."""
         ...
 
     def touch(self, keys: Iterable[PartitionKey], /) -> None:
-        """They have changed; on the loop."""
+        """Notify the readers that these partitions have changed, on the event loop."""
         ...
 
 
 class Watches:
-    """All watches of a bridge; an ``Audience``."""
+    """Holds all watches of a bridge, and implements ``Audience``."""
 
     def __init__(self) -> None:
-        # Ordered, unlike sets, so that a run can be repeated.
+        # Dicts keep their order, unlike sets, so a simulation can be repeated.
         self._of_key: dict[PartitionKey, dict[Watch, None]] = {}
         self._open: dict[Watch, None] = {}
         self._closed: HoldfastError | None = None
@@ -38,7 +38,7 @@ class Watches:
         return len(self._open)
 
     def open(self, keys: Iterable[PartitionKey]) -> Watch:
-        """A watch of these partitions, to be closed by the caller."""
+        """Open a watch of these partitions, which the caller must close."""
         watch = Watch(self)
         self._open[watch] = None
         watch.add(keys)
@@ -63,7 +63,7 @@ class Watches:
             watch.wake()
 
     def close(self, error: HoldfastError) -> None:
-        """Fail whoever waits, and whoever will."""
+        """Fail all current and future waits with this error."""
         self._closed = error
         for watch in self._open:
             watch._fail(error.copy())
@@ -86,7 +86,7 @@ class Watches:
 
 
 class Watch:
-    """Wake-ups for a set of partitions; one waiter at a time.
+    """Wakes one waiter when any of a set of partitions changes.
 
     Use as a context manager, or call ``close``. A wake-up says "look again":
     several changes may come as one, and one may come without a change.
@@ -110,7 +110,7 @@ class Watch:
                 self._all._add(key, self)
 
     def discard(self, keys: Iterable[PartitionKey]) -> None:
-        """Watch these no longer."""
+        """Stop watching these partitions."""
         for key in keys:
             if key in self._keys:
                 self._keys.discard(key)
@@ -133,7 +133,7 @@ class Watch:
             waiter.set_exception(error)
 
     async def wait(self, timeout: float | None = None) -> set[PartitionKey]:
-        """The partitions touched since the last call; waits until there is one.
+        """Wait until a partition has changed, and return all that changed since the last call.
 
         Returns an empty set after ``timeout`` seconds or ``wake``.
 

@@ -1,9 +1,8 @@
-"""Admission: what a node has taken and not yet answered is bounded.
+"""Limits the requests that a node has accepted and not yet answered.
 
-Unary calls beyond the bound are refused at once (the caller backs off);
-streams wait, which is back-pressure, since what is not read fills the
-connection's window. An eighth more is there for what is urgent: critical
-records. Another eighth is for transactions that settle what was handed out.
+At the limit, unary calls are refused at once, and their callers back off. Streams wait instead, which creates
+back-pressure, because unread requests fill the connection's window. Critical records may exceed the limit by
+an eighth, and transactions that settle delivered records by another eighth.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from collections import deque
 
 from holdfast.errors import OverloadedError, UnavailableError
 
-#: What a client with a backlog typically sends in one request.
+#: A client with a backlog typically sends this many bytes in one request.
 _BURST_BYTES = 1 << 20
 
 
@@ -51,7 +50,7 @@ class Admission:
 
     @property
     def crowded(self) -> bool:
-        """Whether more than half of the room is taken."""
+        """Tell whether more than half of the bytes are in use, or requests are waiting."""
         return self.bytes > self._max_bytes >> 1 or bool(self._waiting or self._urgent)
 
     @property
@@ -61,14 +60,14 @@ class Admission:
 
     @property
     def share(self) -> int:
-        """Bytes that each of the open streams may have in flight while it is crowded."""
+        """Return the bytes that each open stream may have in flight while the node is crowded."""
         return self._max_bytes // max(1, self.streams)
 
     def enter(self, size: int, *, urgent: bool = False) -> None:
         """Take a request of ``size`` bytes; every ``enter`` needs a ``leave``.
 
         Args:
-            urgent: it may use the eighth that is kept for such, and passes those who wait.
+            urgent: the request may use the reserve for critical records, and overtakes ordinary waiters.
 
         Raises:
             OverloadedError: the node is at its bound.
@@ -96,7 +95,7 @@ class Admission:
         self.bytes += size
 
     async def enter_wait(self, size: int, *, urgent: bool = False) -> None:
-        """``enter`` that waits for room, first come first served, what is urgent before the rest.
+        """Wait for room and ``enter``. Urgent requests go first, and each kind keeps its order.
 
         Raises:
             UnavailableError: the node is stopping.
@@ -110,7 +109,7 @@ class Admission:
                 await turn
             except asyncio.CancelledError:
                 if turn.done() and not turn.cancelled() and turn.exception() is None:
-                    self.leave(size)  # the turn had been given
+                    self.leave(size)  # The request was admitted just before the cancellation.
                 else:
                     self._waiting = deque(entry for entry in self._waiting if entry[1] is not turn)
                     self._urgent = deque(entry for entry in self._urgent if entry[1] is not turn)
@@ -121,7 +120,7 @@ class Admission:
             self.bytes += size
 
     def leave(self, size: int) -> None:
-        """The request has been answered."""
+        """Free the capacity of an answered request."""
         self.calls -= 1
         self.bytes -= size
         if self._waiting or self._urgent:
@@ -130,13 +129,13 @@ class Admission:
             self._idle.set_result(None)
 
     def resize(self, old: int, new: int) -> None:
-        """A request that had entered has another size than was thought."""
+        """Correct the size of a request that entered with an estimate."""
         self.bytes += new - old
         if self._waiting or self._urgent:
             self._hand_out()
 
     async def drain(self, timeout: float) -> bool:
-        """Take no more, and wait until all is answered; False after ``timeout`` seconds."""
+        """Refuse new requests and wait until all are answered; return False after ``timeout`` seconds."""
         self._closed = True
         for line in (self._urgent, self._waiting):
             while line:
@@ -165,7 +164,7 @@ class Admission:
         return self.calls < calls and self.bytes + size <= most
 
     def _fits(self, size: int, *, urgent: bool) -> bool:
-        # What is larger than all there is gets its turn alone.
+        # A request that exceeds the whole limit is admitted when no other is in flight.
         return not self.calls or self._has_room(size, urgent=urgent)
 
     def _hand_out(self) -> None:

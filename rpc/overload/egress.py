@@ -1,11 +1,9 @@
-"""Egress: what is on its way to readers is bounded, whether they read or not.
+"""Limits the bytes of messages on their way to readers, even if the readers do not read.
 
-gRPC takes a message whole and keeps it until the client's flow-control window
-has let it through, so a reader that does not read costs its broker a message.
-All streams of a node share one bound, those of one connection a part of it, so
-that one client cannot take the room of all: the more is on its way, the
-smaller the next message; at the bound streams take turns. A stream that stands
-still for long while others wait for its room is ended.
+gRPC keeps a whole message until the client's flow-control window lets it through, so each stalled reader
+costs its broker one message. All streams of a node share one limit, and one connection may use only a part of
+it, so that it cannot starve the others. Messages get smaller near the limit, and at the limit streams take
+turns. A stream that stalls for long while others wait is ended.
 """
 
 from __future__ import annotations
@@ -41,8 +39,8 @@ class Egress:
     """Counts the messages of one node that are being sent; event loop only.
 
     Args:
-        max_bytes: of all of them together. One more message may come on top.
-        max_bytes_per_peer: of those on one connection.
+        max_bytes: the limit for all messages together. The last message may exceed it.
+        max_bytes_per_peer: the limit for one connection.
         stalled_after: seconds a message may stand still before its stream is
             ended for the sake of those that wait.
     """
@@ -51,15 +49,15 @@ class Egress:
         self._max_bytes = max_bytes
         self._max_bytes_per_peer = max_bytes_per_peer
         self._stalled_after = stalled_after
-        self._held: dict[_Held, None] = {}  # in order of time
+        self._held: dict[_Held, None] = {}  # The oldest message comes first.
         self._of_peer: dict[str, int] = {}
-        self._waiting: dict[asyncio.Future[None], str] = {}  # in order of time
-        self._granted: asyncio.Future[None] | None = None  # a turn whose message is not held yet
+        self._waiting: dict[asyncio.Future[None], str] = {}  # The oldest waiter comes first.
+        self._granted: asyncio.Future[None] | None = None  # This waiter has the turn, but has not sent yet.
         self.bytes = 0
         self.ended = 0
 
     def stream(self, peer: str) -> EgressStream:
-        """The part of one stream; ``peer`` names its connection."""
+        """Return one stream's handle on the limit. ``peer`` names its connection."""
         return EgressStream(self, peer)
 
     def _room(self, peer: str) -> int:
@@ -76,7 +74,7 @@ class Egress:
                     self._end_stalled(peer, loop.time())
         finally:
             self._waiting.pop(mine, None)
-            # Whoever is next runs after this one has taken its share, or has not.
+            # The next waiter is woken only after this one has had the chance to take its bytes.
             if self._granted is mine:
                 loop.call_soon(self._taken)
 
@@ -99,7 +97,7 @@ class Egress:
         self._hand_on()
 
     def _hand_on(self) -> None:
-        """Let the first of those go on that have room now, one at a time."""
+        """Give the turn to the first waiter that has room, unless another waiter has the turn."""
         if self._granted is not None:
             return
         for mine, peer in self._waiting.items():
@@ -112,7 +110,7 @@ class Egress:
                 return
 
     def _end_stalled(self, peer: str, now: float) -> None:
-        """End the stream that has stood still the longest where the room is missing."""
+        """End the longest-stalled stream among those that hold the bytes for which ``peer`` waits."""
         anyone = self.bytes >= self._max_bytes
         for held in self._held:
             if now - held.since < self._stalled_after:
@@ -132,7 +130,7 @@ class Egress:
 
 
 class EgressStream:
-    """Made by ``Egress.stream``."""
+    """Applies the limits of ``Egress`` to one stream."""
 
     __slots__ = ("_egress", "_peer")
 
@@ -142,19 +140,19 @@ class EgressStream:
 
     @property
     def full(self) -> bool:
-        """Whether ``turn`` would wait."""
+        """Tell whether ``turn`` would wait."""
         return self._egress._granted is not None or self._egress._room(self._peer) <= 0
 
     async def turn(self) -> None:
-        """Wait until there is room; what is then sent is to be read and held without an await between."""
+        """Wait until there is room. The caller must then reach ``sending`` without another await."""
         if self.full:
             await self._egress._turn(self._peer)
 
     def allowance(self, wanted: int) -> int:
-        """How large the next message should be, in bytes."""
+        """Return how large the next message should be, in bytes."""
         return min(wanted, max(_LEAST, self._egress._room(self._peer) // 4))
 
     def sending(self, size: int) -> AbstractContextManager[None]:
-        """Around the ``yield`` that sends a message of ``size`` bytes."""
+        """Return a context manager that counts ``size`` bytes, around the ``yield`` that sends them."""
         now = asyncio.get_running_loop().time()
         return _Held(size, now, self._peer, asyncio.current_task(), self._egress)

@@ -1,14 +1,14 @@
-"""Load shedding: publishes that would wait too long are refused before anything is spent on them.
+"""Refuses publishes that would wait too long, before any work is spent on them.
 
-Two published methods work together. How much may be on its way into the log at once follows from the time
-that requests wait in the queue: with more than 20 ms on average the broker is overloaded, as in WeChat's
-DAGOR (Zhou et al., "Overload Control for Scaling WeChat Microservices", 2018), until they wait much less.
-Whoever finds no room waits in a line that controlled delay keeps short, in the form that Facebook gave to
-CoDel (Maurer, "Fail at Scale", 2015): up to 100 ms in a line that was empty a moment ago; up to 20 ms, or one
-turn of the log, in one that never empties, and in any line of an overloaded broker.
+Two published methods work together. The time that requests wait in the queue sets the *room*, which is how
+much may be in flight to the log. As in WeChat's DAGOR (Zhou et al., "Overload Control for Scaling WeChat
+Microservices", 2018), the broker is overloaded from an average wait of 20 ms until the wait is much shorter.
+A request without room joins a *line*, which Facebook's form of CoDel keeps short (Maurer, "Fail at Scale",
+2015). It waits up to 100 ms if the line was recently empty. It waits only 20 ms, or one turn of the log, if
+the line never empties or the broker is overloaded.
 
-Large requests take their time, which is no overload: there is room for what the log stores in 70 ms, and no
-producer waits for requests of its own.
+Large requests are slow without any overload. So the room always covers the bytes that the log stores in 70
+ms, and a producer's own requests do not count against it.
 """
 
 from __future__ import annotations
@@ -26,53 +26,53 @@ from holdfast.rpc.node.events import PublishShed
 
 #: The part of the room that publishes of each priority may fill.
 SHARES = {Priority.CRITICAL: 1.0, Priority.NORMAL: 0.8, Priority.BULK: 0.4}
-#: The part that is left to critical ones, even while large requests of others fill more than their own.
+#: Critical publishes keep this share even while large requests of other priorities exceed theirs.
 _KEPT = SHARES[Priority.CRITICAL] - SHARES[Priority.NORMAL]
-#: The least room, as a part of the configured bounds: 128 calls and 1.5 MiB by default. With less under way a
-#: broker refuses nothing, however slow it is: entries of few operations would only make it slower.
+#: The smallest room, as a share of the configured limits: 128 calls and 1.5 MiB by default. Below it even a
+#: slow broker refuses nothing, because entries with few operations would make it slower still.
 LEAST_ROOM = 1 / 32
-#: The part of the bytes that may be used before the log has shown how fast it is. All at once would delay
-#: whatever comes after them, critical records too.
+#: Only this share of the bytes may be used until the log's speed is measured. A burst of the full limit would
+#: delay all later records, including critical ones.
 UNPROVEN_ROOM = 1 / 4
-#: A line that has not been empty for so long stands; who finds one that does not waits so long, in seconds.
+#: A line that has not been empty for these seconds is *standing*. In any other line, requests wait this long.
 STANDING_S = 0.1
 
 _SAMPLE_S = 0.02
 _SAMPLES = 5
-#: How fast the room changes, each 100 ms. Once nobody waits for room any more, the overload is over.
+#: The room changes by these factors every 100 ms. ``_RECOVERY`` applies once no request waits for room.
 _MOST_CUT = 0.5
 _GROWTH = 1.1
 _CAREFUL_GROWTH = 1.01
 _RECOVERY = 2.0
-#: Once there is less room than usual, requests are to wait less than it takes to call a broker
-#: overloaded: at the bound itself, those that are let in would take several times as long as usual.
+#: While the room is reduced, the target wait is this share of the threshold for overload. At the threshold
+#: itself, admitted requests would take several times as long as usual.
 _RELIEF = 0.7
-#: What is left each time of the highest speed of the log.
+#: The log's highest measured speed decays by this factor at each adjustment.
 _FORGOTTEN = 0.9
 #: Normal publishes may always have in flight what the log stores in 70 ms. With less, each turn of the log
 #: stores so little that its fixed cost lowers the throughput.
 _BUSY_S = 0.07 / SHARES[Priority.NORMAL]
 #: A broker whose requests wait for less than this part of the allowed time has capacity to spare.
 _IDLE_WAIT_SHARE = 0.25
-#: At most they have under way what the log stores in this time, or ``UNPROVEN_ROOM`` where that is more.
+#: The bytes in flight are limited to this much time of the log, or to ``UNPROVEN_ROOM`` if that is more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
 _FIRST_PAUSE_S = 0.1
 _LONGEST_PAUSE_S = 4.0
-#: In a slow broker at least so many times what requests wait.
+#: The pause is at least this many times the recent wait of requests.
 _WAITS = 10
-#: Refused callers that may come back for each publish that is served. Refusals must not cost what they save:
-#: a request without a reservation is read before it is refused.
+#: The target number of refusals per served publish. Refusals must stay rare, because a request without a
+#: reservation is read in full before it is refused.
 _AFFORDABLE = 0.1
-#: Refused callers are back after so many times the pause that they were asked for, at the latest.
+#: A refused caller retries within this multiple of the pause that it was asked for.
 _BACK = 1.5
-#: Spreads the pauses of those who are refused together.
+#: Steps of the golden ratio spread the pauses of callers that are refused together.
 _GOLDEN = 0.618034
 
 
 @dataclass(slots=True)
 class Usage:
-    """What one producer has on its way into the log, or all of a priority."""
+    """Counts the calls and bytes that one producer, or one priority, has in flight to the log."""
 
     calls: int = 0
     bytes: int = 0
@@ -90,22 +90,22 @@ class Usage:
 class _Waiter:
     size: int
     own: Usage
-    #: Its caller takes no refusals, and waits for as long as it takes.
+    #: The caller does not understand early refusals, so the request waits until its deadline.
     patient: bool
     turn: asyncio.Future[None]
 
 
 class _Line:
-    """Those of one priority that wait for room.
+    """Holds the requests of one priority that wait for room.
 
-    Patient ones have a row of their own, and both rows take turns, each first come first served. In a common
-    row a few hundred patient ones would keep out all others: these give up before they are in front.
+    Patient requests have their own queue, and the two queues take turns. In a shared queue, a few hundred
+    patient requests would starve the others, which time out before they reach the front.
     """
 
     __slots__ = ("_patients_turn", "_rows", "pause_s", "refused", "refused_until", "since")
 
     def __init__(self) -> None:
-        #: The patient ones come second.
+        #: The second queue holds the patient requests.
         self._rows: tuple[OrderedDict[_Waiter, None], OrderedDict[_Waiter, None]] = (
             OrderedDict(),
             OrderedDict(),
@@ -113,9 +113,9 @@ class _Line:
         self._patients_turn = False
         #: When the log could have stored all requests of this priority that were refused.
         self.refused_until = 0.0
-        #: When nobody waited last who gives up soon.
+        #: The last time at which the line had no impatient request.
         self.since = 0.0
-        #: How long those are told to stay away who waited too long, and how many that were lately.
+        #: The pause that refused callers are asked for, and the number of recent refusals.
         self.pause_s = _FIRST_PAUSE_S
         self.refused = 0
 
@@ -134,26 +134,26 @@ class _Line:
         del self._rows[waiter.patient][waiter]
 
     def first(self) -> _Waiter:
-        """Whoever is next."""
+        """Return the waiter that is served next."""
         return next(iter(self._rows[self._patients_turn] or self._rows[not self._patients_turn]))
 
     def served(self, waiter: _Waiter) -> None:
-        """It has got room: now it is the other row's turn."""
+        """Give the next turn to the other queue, because this waiter has been admitted."""
         self._patients_turn = not waiter.patient
 
 
 class LoadShedder:
-    """Decides which publishes go on into the log; event loop only.
+    """Decides which publishes are admitted to the log, on the event loop only.
 
     Args:
-        max_calls, max_bytes: on their way into the log at once, when the broker keeps up.
-        max_wait_s: how long they may wait in a queue, on average.
+        max_calls, max_bytes: the limits for publishes in flight while the broker keeps up.
+        max_wait_s: the longest average wait in the queue that is no overload.
         queue: tells how long operations waited for the log.
-        emit: hears of refusals; None: nobody does.
+        emit: an optional sink for refusals.
 
     Attributes:
-        calls, bytes: on their way into the log.
-        room: part of the bounds that may be used now, ``LEAST_ROOM`` to 1.
+        calls, bytes: the publishes in flight to the log.
+        room: the share of the limits that may be used now, from ``LEAST_ROOM`` to 1.
     """
 
     def __init__(
@@ -173,29 +173,29 @@ class LoadShedder:
         self.bytes = 0
         self.room = 1.0
         self._most: dict[Priority, tuple[float, float]] = {}
-        #: What critical publishes use of it.
+        #: The critical publishes in flight.
         self._critical = Usage()
         self._lines = {priority: _Line() for priority in Priority}
         self._waiting = 0
         self._timer: asyncio.TimerHandle | None = None
         self._seen = QueueTimes()
-        #: When there was nothing to do any more.
+        #: The time at which the shedder last became idle.
         self._idle_since = 0.0
         self._samples = 0
         self._late_s = 0.0
         #: How long requests waited lately.
         self._waited_s = 0.0
-        #: They waited too long at the last look.
+        #: Requests were waiting too long at the last adjustment.
         self._was_slow = False
-        #: When everybody who was refused is back.
+        #: The time by which all refused callers will have retried.
         self._all_back = 0.0
-        #: Somebody found no room since the last look.
+        #: A request has found no room since the last adjustment.
         self._lacked = False
         self._used = 0.0
         self._next_pause = 0.0
         self._served = 0
         self._spread = 0.0
-        #: Bytes that left since the last look, which was then, and what the log stores in a second.
+        #: The bytes completed since the last adjustment, that adjustment's time, and the log's speed.
         self._left = 0
         self._looked = 0.0
         self._bytes_per_s = 0.0
@@ -203,7 +203,7 @@ class LoadShedder:
 
     @property
     def waiting(self) -> int:
-        """Publishes that wait for room."""
+        """Return the number of publishes that wait for room."""
         return self._waiting
 
     @property
@@ -212,10 +212,10 @@ class LoadShedder:
         return self.room < 1.0 or self._lacked
 
     def enter(self, size: int, priority: Priority, own: Usage | None = None) -> bool:
-        """Let a publish go on, which takes a ``leave``; False: there is no room, see ``wait``.
+        """Admit a publish, which must ``leave`` later. Return False if it has to ``wait`` for room.
 
         Args:
-            own: of its producer; None: not known.
+            own: the usage of the publish's producer, if it is known.
         """
         if self._timer is None:
             self._watch()
@@ -228,15 +228,15 @@ class LoadShedder:
     async def wait(
         self, size: int, priority: Priority, timeout: float, *, refuse: bool, own: Usage | None = None
     ) -> None:
-        """``enter`` that waits for room.
+        """Wait for room, and then admit a publish as ``enter`` does.
 
         Args:
             own: as for ``enter``.
-            timeout: seconds after which it is given up.
+            timeout: the seconds after which the publish is refused.
             refuse: the caller understands early refusals; others wait for as long as it takes.
 
         Raises:
-            OverloadedError: it would wait too long; nothing was done.
+            OverloadedError: the publish would wait too long; nothing was done.
             UnavailableError: the broker stops.
         """
         loop = asyncio.get_running_loop()
@@ -250,7 +250,7 @@ class LoadShedder:
             stands = now - line.since > STANDING_S
             # A room that has just shrunk must not cost critical records a pause.
             stands = stands or (self.room < 1.0 and priority is not Priority.CRITICAL)
-            # Room comes once a turn of the log: who waits for less finds none, and others keep theirs.
+            # Room is freed once per turn of the log, so a request with a shorter wait would never get any.
             turn = min(STANDING_S, max(self._max_wait_s, self._waited_s))
             timeout = min(timeout, turn if stands else STANDING_S)
         timer = loop.call_later(timeout, self._give_up, waiter, priority)
@@ -261,13 +261,13 @@ class LoadShedder:
                 self._remove(waiter, priority)
                 self._hand_out()
             elif not waiter.turn.cancelled() and waiter.turn.exception() is None:
-                self.leave(size, priority, waiter.own)  # the turn had been given
+                self.leave(size, priority, waiter.own)  # Admission came just before the cancellation.
             raise
         finally:
             timer.cancel()
 
     def leave(self, size: int, priority: Priority, own: Usage | None = None) -> None:
-        """A publish is in the log, or was given up; the arguments are those of ``enter``."""
+        """Free the room of a stored or failed publish. The arguments are those of ``enter``."""
         self.calls -= 1
         self.bytes -= size
         if priority is Priority.CRITICAL:
@@ -286,7 +286,7 @@ class LoadShedder:
         self._served -= 1
 
     def close(self) -> None:
-        """Keep nobody waiting any more: the broker stops."""
+        """Fail all waiting publishes, because the broker stops."""
         for line in self._lines.values():
             while line:
                 waiter = line.first()
@@ -298,7 +298,7 @@ class LoadShedder:
     # -- the line -----------------------------------------------------------------
 
     def _is_behind(self, priority: Priority) -> bool:
-        """Whether others of this priority or a higher one wait already."""
+        """Tell whether requests of this priority or a higher one are waiting."""
         return any(self._lines[other] for other in Priority if other <= priority)
 
     def _let_in(self, size: int, priority: Priority, own: Usage) -> None:
@@ -309,9 +309,9 @@ class LoadShedder:
         own.add(size)
 
     def _has_room(self, priority: Priority, own: Usage) -> bool:
-        """Whether one more may go on, however large it is, beside what others have under way.
+        """Tell whether the requests of other producers leave room for one more request of any size.
 
-        Were large ones to wait until they fit, small ones would always be there before them.
+        If a large request had to wait until it fits, small requests would always take the room first.
         """
         calls, size_bound = self._most[priority]
         others = self.calls - own.calls
@@ -329,7 +329,7 @@ class LoadShedder:
             while line:
                 waiter = line.first()
                 if not self._has_room(priority, waiter.own):
-                    return  # nor may lower ones pass
+                    return  # Lower priorities must not overtake this waiter.
                 self._remove(waiter, priority)
                 if not waiter.turn.done():
                     line.served(waiter)
@@ -386,13 +386,13 @@ class LoadShedder:
         now = loop.time()
         self._left, self._looked = 0, now
         if self.room < 1.0:
-            # It goes on growing while there is nothing to do.
+            # The room catches up on the growth that it missed while the shedder was idle.
             steps = (now - self._idle_since) / (_SAMPLES * _SAMPLE_S)
             self._resize(self.room * _RECOVERY ** min(steps, 100.0))
         self._timer = loop.call_later(_SAMPLE_S, self._sample, loop, now + _SAMPLE_S)
 
     def _sample(self, loop: asyncio.AbstractEventLoop, due: float) -> None:
-        """Whatever has come in waits for the loop as long as this call has."""
+        """Sample the usage and this timer's lateness, which shows how long requests wait for the loop."""
         now = loop.time()
         self._late_s += max(0.0, now - due)
         self._used += max(self.calls / self._max_calls, self.bytes / self._max_bytes)
@@ -422,12 +422,12 @@ class LoadShedder:
         self._was_slow = slow
         room = self.room
         if not slow:
-            # That nobody waits says little while many stay away: they come back together.
+            # An empty line proves little while refused callers pause, because they will return together.
             contended = self._lacked or now < self._all_back
             room *= self._growth(waited - queue.flush_s) if contended else _RECOVERY
         elif was_slow and used > LEAST_ROOM:
-            # A single slow moment is a pause of the disk or of the machine. And with little under way, it is
-            # not what was let in that makes others wait: less room would refuse some, and help nobody.
+            # One slow period may be a pause of the disk or the machine, so the room shrinks only after two.
+            # With little in flight, the admitted requests are not the cause, and less room would not help.
             room = min(room, used * max(_MOST_CUT, bound / waited))
         self._resize(room)
         self._lacked = self._waiting > 0
@@ -459,7 +459,7 @@ class LoadShedder:
         }
 
     def _adjust_pauses(self) -> None:
-        """Keep those who come back few."""
+        """Scale the pauses, so that refusals stay a small share of the served publishes."""
         affordable = max(1.0, self._served * _AFFORDABLE)
         for line in self._lines.values():
             change = min(8.0, max(0.5, line.refused / affordable))

@@ -1,4 +1,4 @@
-"""Quotas: how much each caller may publish through this broker.
+"""Limits how much each caller may publish through this broker.
 
 Each bound is a token bucket, kept as the time at which it would be full again: the generic cell rate
 algorithm of ATM networks. A second's worth may come at once. A caller that has used half of that is asked to
@@ -26,12 +26,12 @@ from holdfast.v1 import quotas_pb2
 
 logger = logging.getLogger("holdfast.rpc.quotas")
 
-#: So much of a quota may be used at once, in seconds, and so much before a caller is asked to pause.
+#: A caller may use this many seconds of its quota at once, and is asked to pause after ``_FREE_S``.
 BURST_S = 1.0
 _FREE_S = 0.5
-#: A publish that is larger than the quota of so many seconds counts as these.
+#: One publish is charged at most this many seconds of a quota.
 LONGEST_S = 30.0
-#: Callers without a quota's worth of use are forgotten once there are so many.
+#: At this number of buckets, those without any current use are dropped.
 _MOST_BUCKETS = 10_000
 _READ_S = 10.0
 _STREAM_PAUSE_MS = 1_000
@@ -45,9 +45,9 @@ class Quotas:
 
     Args:
         store: read when quotas have changed.
-        bridge: tells when that is.
-        max_calls, max_bytes: of publishes that are answered later; others are refused.
-        emit: hears of refusals; None: nobody does.
+        bridge: reports such changes.
+        max_calls, max_bytes: the limits for delayed publishes. Further ones are refused.
+        emit: an optional sink for refusals.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Quotas:
         self._streams = Counter[str]()
 
     def close(self) -> None:
-        """Keep nobody waiting any more: the broker stops."""
+        """End all waits, because the broker stops."""
         self._room.close()
 
     @property
@@ -87,7 +87,7 @@ class Quotas:
         """Count a request, and return the milliseconds for which its caller should pause.
 
         Args:
-            parts: judged together, so that none is refused for what another one uses.
+            parts: the topics and their bytes. All are checked before any is charged.
             timeout: seconds for which the call may be held.
             refuse: the caller understands refusals.
 
@@ -118,7 +118,7 @@ class Quotas:
         return round(max(0.0, most - _FREE_S) * 1000)
 
     def give_back(self, parts: Parts) -> None:
-        """Count a publish no longer that was refused after ``admit``, by somebody else."""
+        """Refund the quota of a publish that passed ``admit`` but was refused later."""
         for bucket, seconds, _ in self._costs(CALLER.get().identity, parts):
             bucket.free_at -= seconds
 
@@ -127,7 +127,7 @@ class Quotas:
         """Count a stream of the caller while it is open; call ``catch_up`` first.
 
         Raises:
-            QuotaExceededError: it has as many as it may have.
+            QuotaExceededError: the caller has reached its limit of streams.
         """
         identity = CALLER.get().identity
         quota = self._find(identity, "")

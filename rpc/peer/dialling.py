@@ -1,4 +1,4 @@
-"""Whom this broker dials, where, and when."""
+"""Decides which peers this broker dials, at which address, and when."""
 
 from __future__ import annotations
 
@@ -15,46 +15,46 @@ _MIN_SECONDS = 0.03
 _MAX_SECONDS = 0.5
 #: The broker with the greater id waits to be dialled for this long.
 _WAIT_SECONDS = 1.0
-#: After a handshake that was refused.
+#: The next dial waits this long after a refused handshake.
 _REFUSED_SECONDS = 5.0
 
 
 @dataclass(slots=True)
 class Peer:
-    """Another broker. Without a host it is a stranger, with whom a link lasts as long as it does."""
+    """Tracks another broker. A peer without a host is a stranger, which is forgotten when its link ends."""
 
     host: str
     port: int
-    #: The current one, over which frames flow.
+    #: The established link, which carries the frames.
     link: Link | None = None
     dialled: Link | None = None
     dial_at: float = 0.0
     dial_delay: float = _MIN_SECONDS
-    #: How often it hung up on TLS since the last link.
+    #: The number of TLS handshakes on which the peer has hung up since the last link.
     hang_ups: int = 0
-    #: Where it did: there it is dialled in plain text next.
+    #: The address at which the peer hung up. The next dial uses it, in plain text.
     plain_at: Address | None = None
-    #: Why the last handshake with it failed; said once.
+    #: The reason for the last failed handshake, which is kept so that it is logged only once.
     refused: str = ""
-    #: Where the settings have it, when that is elsewhere.
+    #: The peer's other address, if the settings and the log disagree.
     elsewhere: tuple[str, int] | None = None
-    #: Of lines about its links.
+    #: Limits the log lines about this peer's links.
     log_limit: LogLimit = field(default_factory=LogLimit)
 
     def turn(self) -> None:
-        """Look at the other place next: it was not found where it was looked for."""
+        """Switch to the peer's other address after a failed dial."""
         if self.host and self.elsewhere is not None:
             (self.host, self.port), self.elsewhere = self.elsewhere, (self.host, self.port)
 
     def linked(self, link: Link) -> None:
-        """Have a link that works."""
+        """Adopt an established link, and reset the state of dialling."""
         self.link, self.dialled = link, None
         self.dial_delay = _MIN_SECONDS
         self.refused = ""
         self.hang_ups = 0
 
     def refuses(self, why: str) -> bool:
-        """Note that a handshake failed, to be tried again later; whether that is news."""
+        """Delay the next dial after a failed handshake, and tell whether the reason is new."""
         is_news = self.refused != why
         self.refused = why
         self.dial_delay = _REFUSED_SECONDS
@@ -62,7 +62,7 @@ class Peer:
 
 
 class Peers:
-    """The other brokers.
+    """Tracks the other brokers.
 
     Args:
         node_id: this broker; the one with the smaller id dials first.
@@ -74,7 +74,7 @@ class Peers:
         self._node_id = node_id
         self._configured = dict(configured)
         self._rng = rng
-        #: Members come and go: peers are those of the last ``change``.
+        #: If true, ``change`` has set the peers, and this broker dials smaller ids too.
         self._dynamic = False
         self.known = {name: Peer(host, port) for name, (host, port) in configured.items() if name != node_id}
 
@@ -88,7 +88,7 @@ class Peers:
                 dial_at = now if self._node_id < node_id else now + _WAIT_SECONDS
                 self.known[node_id] = Peer(host, port, dial_at=dial_at)
             elif host and (host, port) not in ((peer.host, peer.port), peer.elsewhere):
-                # All brokers may have moved since the log was written: then only the settings know it.
+                # If all brokers have moved since the log was written, only the settings have their addresses.
                 peer.elsewhere = self._configured.get(node_id)
                 peer.host, peer.port, peer.dial_at, peer.dial_delay = host, port, now, _MIN_SECONDS
         for node_id, peer in list(self.known.items()):
@@ -97,7 +97,7 @@ class Peers:
                 self.forget(node_id)
 
     def meet(self, node_id: str) -> Peer:
-        """Give a broker that has called; it may be a stranger."""
+        """Return the peer that has connected, and add it as a stranger if it is unknown."""
         return self.known.setdefault(node_id, Peer("", 0))
 
     def forget(self, node_id: str) -> None:
@@ -107,7 +107,7 @@ class Peers:
             del self.known[node_id]
 
     def without_link(self) -> list[tuple[str, Peer]]:
-        """List those that this broker is to dial, now or at their ``dial_at``."""
+        """List the peers that this broker must dial, now or at their ``dial_at``."""
         return [
             (node_id, peer)
             for node_id, peer in self.known.items()
@@ -118,7 +118,7 @@ class Peers:
         ]
 
     def put_off(self, node_id: str, now: float) -> None:
-        """Dial a peer again after a while, which grows."""
+        """Schedule a peer's next dial, with exponential backoff."""
         peer = self.known[node_id]
         least = 0.0 if self._node_id < node_id else _WAIT_SECONDS
         peer.dial_at = now + max(least, peer.dial_delay) * (0.75 + 0.5 * self._rng.random())

@@ -1,9 +1,9 @@
-"""Frames on a peer connection, without I/O.
+"""Encodes and decodes frames on a peer connection, without I/O.
 
 A frame is: body length (u32), CRC-32C of the body (u32), body, integers
 big-endian; the body is a serialised PeerFrame. TCP's checksum is too weak to
 trust with a log entry, and a frame that fails its CRC ends the connection:
-after it nothing can be trusted to be in step.
+the boundaries of later frames cannot be trusted.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ HEAD_SIZE = _HEAD.size
 
 
 class FramingError(Exception):
-    """The bytes on a connection are not frames of ours; the connection must end."""
+    """Reports that a connection's bytes are not valid frames, so the connection must end."""
 
 
 def frame_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes] = ()) -> list[bytes]:
-    """One frame in parts, to be written one after the other: payloads are not copied to join them.
+    """Encode a frame as parts to write in order, which avoids copying the payloads.
 
     Args:
-        commands: of the append's entries, which lack theirs.
+        commands: the commands of an append's entries, if the frame omits them.
     """
     body = append_parts(frame, commands) if commands else [frame.SerializeToString()]
     crc = 0
@@ -39,7 +39,7 @@ def frame_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes] = ()) -> li
 
 
 def encode_frame(frame: peer_pb2.PeerFrame) -> bytes:
-    """The bytes of one frame."""
+    """Return the bytes of one frame."""
     return b"".join(frame_parts(frame))
 
 
@@ -53,7 +53,7 @@ class FrameDecoder:
 
     def __init__(self, max_frame_bytes: int) -> None:
         self.max_frame_bytes = max_frame_bytes
-        #: What has come of a frame: less than a head, or the body in the pieces it came in.
+        #: The received pieces of an incomplete head or body.
         self._pieces: list[bytes] = []
         self._held = 0
         #: Length and CRC of the body, once its head is complete.
@@ -61,7 +61,7 @@ class FrameDecoder:
 
     @property
     def buffered(self) -> int:
-        """Bytes held of a frame that is not complete."""
+        """Return the number of buffered bytes of an incomplete frame."""
         return self._held + (HEAD_SIZE if self._head is not None else 0)
 
     def feed(self, data: bytes) -> Iterator[tuple[peer_pb2.PeerFrame, Sequence[bytes]]]:
@@ -82,7 +82,7 @@ class FrameDecoder:
             whole = data[at : at + missing]
             at += missing
             if self._pieces:
-                # Joined once, whatever number of pieces it came in.
+                # The pieces are joined only at the end, so that each byte is copied once.
                 whole = b"".join((*self._pieces, whole))
                 self._pieces.clear()
                 self._held = 0

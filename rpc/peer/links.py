@@ -1,4 +1,4 @@
-"""One connection with another broker: bytes in and out of a socket that never blocks."""
+"""Reads and writes the non-blocking socket of one connection to another broker."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _FLUSH_BYTES = 4 << 20
 
 
 class Stream(Protocol):
-    """A non-blocking socket, or what stands for one."""
+    """Describes a non-blocking socket, or a wrapper such as a TLS stream."""
 
     def recv(self, size: int, /) -> bytes: ...
 
@@ -35,7 +35,7 @@ class Stream(Protocol):
 
 
 class LinkLost(Exception):
-    """The connection is of no use any more.
+    """Reports that a connection has failed or was closed.
 
     Args:
         gone: the peer's process is known to have ended, and is not merely silent.
@@ -47,13 +47,13 @@ class LinkLost(Exception):
 
 
 class Stage(Enum):
-    """How far a connection has come."""
+    """Names the stages of opening a connection."""
 
     #: The socket is not connected yet.
     CONNECTING = auto()
     #: The first byte will tell whether the other side speaks TLS.
     LISTENING = auto()
-    #: TLS is to begin, or to go on, in a moment.
+    #: The TLS handshake waits briefly before it begins or continues.
     WAITING = auto()
     SHAKING_HANDS = auto()
     #: Frames may flow, of which the first is a Hello.
@@ -62,14 +62,14 @@ class Stage(Enum):
 
 
 class Link:
-    """A connection.
+    """Holds one connection to a peer.
 
     Args:
-        sock: non-blocking.
-        selector: of the transport's ``poll``; finds the link as the key's data.
-        node_id: the peer dialled; None: it called, and is known after its Hello.
-        address: where it is.
-        max_frame_bytes: until the link is ready.
+        sock: a non-blocking socket.
+        selector: the transport's selector, in which the link is its key's data.
+        node_id: the dialled peer. For an inbound link it is None until the Hello arrives.
+        address: the peer's socket address.
+        max_frame_bytes: the limit that applies until the link is ready.
     """
 
     __slots__ = (
@@ -101,7 +101,7 @@ class Link:
         max_frame_bytes: int,
     ) -> None:
         self.stream: Stream = sock
-        #: What one read gives at most; after less there is nothing more for now.
+        #: The most bytes that one read returns. A shorter read means that the socket is drained.
         self.read_bytes = _READ_BYTES
         self._selector = selector
         self._events = 0
@@ -115,9 +115,9 @@ class Link:
         self.plain = True
         self._out: deque[memoryview] = deque()
         self.out_bytes = 0
-        #: When the first bytes of an incomplete frame came, or when they were last told of.
+        #: The time at which an incomplete frame began, or was last reported to the engine.
         self.partial_since: float | None = None
-        #: Of brokers, in the other side's certificate; None: the link is in plain text.
+        #: The broker names in the peer's certificate, or None if the link is in plain text.
         self.names: frozenset[str] | None = None
 
     @property
@@ -163,7 +163,7 @@ class Link:
             self.watch(selectors.EVENT_READ | selectors.EVENT_WRITE)
 
     def flush(self) -> None:
-        """Send what was kept.
+        """Send the buffered bytes.
 
         Raises:
             LinkLost: the connection has failed.
@@ -187,7 +187,7 @@ class Link:
         self.watch(selectors.EVENT_READ)
 
     def receive(self) -> bytes | None:
-        """Give what has come; None: nothing has.
+        """Return the received bytes, or None if there are none.
 
         Raises:
             LinkLost: the connection has failed, or the other side has closed it.

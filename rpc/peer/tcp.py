@@ -1,14 +1,12 @@
-"""``cluster.ports.Transport`` over TCP: one connection per pair of brokers.
+"""Implements ``cluster.ports.Transport`` over TCP, with one connection per pair of brokers.
 
-The engine thread owns the sockets and waits in ``poll``: an inbound append
-wakes it without a detour over the event loop, so replication and heartbeats
-never queue behind client load. The broker with the smaller node id dials, the
-other listens; it dials as well when it waits in vain, for the first one may not know
-it yet, or its new address. A new connection of a peer replaces the old one (which may be
-half-open), and frames of the old one are dropped.
+The engine's thread owns the sockets and waits in ``poll``. An inbound append wakes it directly, so
+replication and heartbeats never queue behind client load on the event loop. The broker with the smaller node
+id dials first. The other broker dials after a wait, because the first may not know it or its new address. A
+peer's new connection replaces the old one, which may be half-open, and its frames are dropped.
 
-Strangers: an inbound connection has ``HANDSHAKE_SECONDS`` to present a valid
-Hello of at most ``HELLO_BYTES``; at most ``MAX_PENDING`` may be trying.
+An inbound connection has ``HANDSHAKE_SECONDS`` to present a valid Hello of at most ``HELLO_BYTES``. At most
+``MAX_PENDING`` such handshakes run at once.
 """
 
 from __future__ import annotations
@@ -50,19 +48,19 @@ logger = logging.getLogger(__name__)
 HELLO_BYTES = 4096
 HANDSHAKE_SECONDS = 5.0
 MAX_PENDING = 32
-_POLL_BYTES = 4 << 20  # one busy peer must not keep the others waiting
-#: Who calls while this broker dials it has to wait for so long at most: nobody may be at the other end.
+_POLL_BYTES = 4 << 20  # One busy peer must not keep the others waiting.
+#: This broker's own dial takes precedence over the peer's for only this long, because it may reach no broker.
 _DIALLING_SECONDS = 1.0
-#: Signs of life of a frame that takes long, at most this often: a heartbeat.
+#: A slowly arriving frame is reported as a sign of life at this interval, like a heartbeat.
 _ACTIVE_SECONDS = 0.05
-#: How long nobody is let in after the system had no descriptor or memory for a connection.
+#: The listener pauses this long after the system had no descriptor or memory for a connection.
 _REST_SECONDS = 0.5
 #: The interval at which the certificates of open links are checked again.
 _RECHECK_SECONDS = 1.0
 
 
 class TcpTransport:
-    """Links to the other voters.
+    """Keeps the links to the other brokers.
 
     Args:
         node_id: this broker; ``peers`` are the others, node id to (host, port).
@@ -76,7 +74,7 @@ class TcpTransport:
         rng: spreads the redials.
         tls: this broker's certificate; None: links are in plain text.
         max_frame_bytes: the largest frame accepted from a peer.
-        max_backlog_bytes: what may wait per peer; further frames are dropped,
+        max_backlog_bytes: the limit of unsent bytes per peer; further frames are dropped,
             which Raft repairs.
 
     Raises:
@@ -121,12 +119,12 @@ class TcpTransport:
         self._selector = selectors.DefaultSelector()
         self._events: list[TransportEvent] = []
         self._ping: Callable[[], None] | None = None
-        self._pending: list[Link] = []  # not ready yet
+        self._pending: list[Link] = []  # These links have not finished their handshakes.
         self._listener: socket.socket | None = None
-        self._listen_at: float | None = None  # while the listener rests
+        self._listen_at: float | None = None  # A paused listener resumes at this time.
         self._recheck_at = 0.0
         self._strangers = Strangers()
-        self._short = False  # the system had no descriptor for the last connection
+        self._short = False  # The system had no descriptor for the last connection.
         self._wake_read, self._wake_write = socket.socketpair()
         self._wake_read.setblocking(False)
         self._wake_write.setblocking(False)
@@ -143,7 +141,7 @@ class TcpTransport:
 
     @property
     def address(self) -> tuple[str, int] | None:
-        """Where this broker listens for peers, once started."""
+        """Return the address at which this broker listens for peers, or None if it does not listen."""
         if self._listener is None or self._closed:
             return None
         host, port = self._listener.getsockname()[:2]
@@ -159,7 +157,7 @@ class TcpTransport:
             try:
                 self._open_listener()
             except PortInUseError as error:
-                # Links that this node dials work without it.
+                # Outbound links work without the listener.
                 logger.error(
                     "other brokers cannot call this one: %s. Free the port and restart this broker", error
                 )
@@ -258,7 +256,7 @@ class TcpTransport:
     # -- timers: dials and handshakes ------------------------------------------
 
     def _run_timers(self, now: float) -> float | None:
-        """Do what is due; the time of the next thing, if any."""
+        """Run the due timers, and return the time of the next one, if any."""
         due: list[float] = []
         if self._tls is not None:
             if now >= self._recheck_at:
@@ -349,7 +347,7 @@ class TcpTransport:
         except (BlockingIOError, ConnectionError):
             return
         except OSError as error:
-            # The connection stays in the queue, and every poll would find it there.
+            # The listener pauses, because the queued connection would otherwise wake every poll.
             self._note_short(error)
             self._selector.unregister(self._listener)
             self._listen_at = now + _REST_SECONDS
@@ -360,7 +358,7 @@ class TcpTransport:
         self._open(sock, None, (int(sock.family), address), now, plain=False)
 
     def _make_room(self) -> None:
-        """End the oldest handshake of whoever has most of them under way, when there are too many."""
+        """Drop the oldest handshake of the host that has the most, if too many are pending."""
         inbound = [link for link in self._pending if link.inbound]
         if len(inbound) >= MAX_PENDING:
             [(busiest, _)] = Counter(link.host for link in inbound).most_common(1)
@@ -368,7 +366,7 @@ class TcpTransport:
             self._drop(oldest, gone=False, why="too many handshakes")
 
     def _note_short(self, error: OSError) -> None:
-        """Out of file descriptors, most likely: links that are there go on."""
+        """Warn once that no new link can be opened, probably for lack of file descriptors."""
         if not self._short:
             self._short = True
             logger.warning(
@@ -380,13 +378,13 @@ class TcpTransport:
         with contextlib.suppress(BlockingIOError):
             while len(self._wake_read.recv(64)) == 64:
                 pass
-        # After the pipe is empty: a byte that came in between would be gone with the flag still up,
-        # and no wake would write another one. A wake that saw the flag up is served by this poll.
+        # The flag is cleared last. Otherwise a new byte could be drained while the flag stays set, and no
+        # later wake would write one. This poll serves any wake that found the flag set.
         self._awake = False
 
     def _serve(self, link: Link, mask: int) -> None:
         if link.closed:
-            return  # dropped earlier in this poll
+            return  # The link was dropped earlier in this poll.
         try:
             if link.stage not in (Stage.GREETING, Stage.READY):
                 if not self._opening.advance(link):
@@ -429,7 +427,7 @@ class TcpTransport:
                 return
 
     def _note_partial(self, link: Link) -> None:
-        """A frame takes long to arrive: say now and then that it does."""
+        """Tell the engine at intervals that a slow frame is still arriving."""
         now = self._clock.monotonic()
         if link.partial_since is None:
             link.partial_since = now
@@ -441,7 +439,7 @@ class TcpTransport:
     # -- the handshake --------------------------------------------------------------
 
     def _greet(self, link: Link) -> bool:
-        """Say Hello, if this side has called; whether the other side is the one that was called."""
+        """Send the Hello on an outbound link; return False if the peer fails the check of its identity."""
         if link.node_id is None:
             return True
         refusal = self._handshake.judge_proof(link.node_id, link.names, has_tls=False)
@@ -490,7 +488,7 @@ class TcpTransport:
         self._events.append(PeerConnected(hello.node_id, hello.client_address, hello, frame.boot_id))
 
     def _has_link(self, peer: Peer) -> bool:
-        """Whether there is a link, or one is being made. Of two that dial each other one has to give way."""
+        """Tell whether a link exists or is being opened, to break the tie when both sides dial."""
         if peer.link is not None:
             return True
         dialled = peer.dialled
@@ -516,7 +514,7 @@ class TcpTransport:
         is_known = self._handshake.is_proven(hello.node_id, link.names)
         self._drop(link, gone=False, why=message)
         if is_known:
-            # The engine acts on it; anybody could say that this broker was removed.
+            # The engine acts on refusals, so an unproven peer must not be able to report a removal.
             self._events.append(PeerRefused(hello.node_id, reason, message, hello))
 
     def _note_fault(self, link: Link, fault: TlsFault) -> None:
@@ -533,7 +531,7 @@ class TcpTransport:
         node_id, now = link.node_id, self._clock.monotonic()
         peer = None if node_id is None else self._peers.known.get(node_id)
         if peer is not None:
-            peer.dialled = None  # so that the peer is looked for in the same place
+            peer.dialled = None  # This keeps `_drop` from switching to the peer's other address.
         self._drop(link, gone=False, why=why)
         if node_id is None or peer is None:
             return
@@ -542,7 +540,7 @@ class TcpTransport:
         if not self._tls.only:
             peer.plain_at, peer.dial_at = link.address, now
         elif peer.hang_ups > 1:
-            # The first time it may just have stopped.
+            # A single hang-up may only mean that the peer has stopped.
             self._note_refusal(
                 node_id,
                 link.host,
@@ -554,7 +552,7 @@ class TcpTransport:
         """Log a refusal once, and dial again later.
 
         Args:
-            cause: is the same whichever side dialled; empty: ``what`` is.
+            cause: identifies a repeated refusal, whichever side dialled. The default is ``what``.
         """
         peer = self._peers.known.get(node_id)
         is_news = (
@@ -566,7 +564,7 @@ class TcpTransport:
             logger.warning("%s", plain(what), extra={"peer": node_id} if node_id else {"address": host})
 
     def _say(self, peer: Peer, node_id: str, what: str) -> None:
-        """Log that a link has come or gone; of one that does so all the time, not always."""
+        """Log that a link was made or lost, with a rate limit for unstable links."""
         now = self._clock.monotonic()
         if peer.log_limit.allows(now):
             more = (

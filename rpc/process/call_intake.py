@@ -19,7 +19,7 @@ from typing import Any
 import grpc
 from grpc._cython import cygrpc  # type: ignore[attr-defined]
 
-#: Calls of one method that may be taken in together. Their messages stay with gRPC until they are served.
+#: The server accepts this many calls of one method at once. gRPC holds their messages until they are served.
 AT_ONCE = 16
 
 _AioServer: Any = cygrpc.AioServer
@@ -54,7 +54,7 @@ class _Requests:
     def _on_answer(self, request: asyncio.Future[Any]) -> None:
         if request.cancelled():
             return
-        failure = request.exception()  # all open requests fail when the server stops
+        failure = request.exception()  # All open requests fail when the server stops.
         waiter, self._waiter = self._waiter, None
         if waiter is None or waiter.done():
             if not self._closed:
@@ -83,7 +83,7 @@ class _Server(_AioServer):  # type: ignore[misc]
                 if method not in self._requests:
                     self._requests[method] = _Requests(request)
                 return self._requests[method].next()
-        # Plain publishes are among the other methods: a flood of them is better left waiting.
+        # Unregistered methods include unary publishes, and a flood of those should wait inside gRPC.
         return request()
 
 

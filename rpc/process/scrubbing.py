@@ -14,7 +14,7 @@ from holdfast.storage.port import Store
 
 logger = logging.getLogger("holdfast.rpc.scrubbing")
 
-#: After a step that failed.
+#: The scrub pauses this long after a failed step.
 _PAUSE_S = 10.0
 #: A small store is not read more often than this: a pass of it takes milliseconds.
 _PASS_S = 1.0
@@ -26,7 +26,7 @@ class Scrubbing:
     """Reads everything this node stores, again and again.
 
     Args:
-        rate: bytes a second; 0: never.
+        rate: the bytes to read per second. 0 turns the scrub off.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Scrubbing:
         while True:
             now = self._clock.monotonic()
             try:
-                # Not on the event loop: the disk may have to be read.
+                # The step runs in a thread, because it may wait for the disk.
                 due = await asyncio.to_thread(scrub.step, now)
             except HoldfastError as error:
                 logger.error("scrub: %s; check the disk of this broker", error)
@@ -77,5 +77,5 @@ class Scrubbing:
         try:
             self._bridge.check_open().repair(damage)
         except HoldfastError as error:
-            # Too much at once, or the broker is stopping: the next pass finds it again.
+            # The repair queue is full or the broker is stopping. The next pass finds the damage again.
             logger.debug("scrub: %s", error)

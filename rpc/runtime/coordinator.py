@@ -51,7 +51,7 @@ class Coordinator:
         """Claim records of a session on this node for a transaction.
 
         Raises:
-            NotDeliveredError: no such session: this node has not led since it began.
+            NotDeliveredError: the session does not exist, because this node has no groups in this term.
             HoldfastError: the session does not hold the records.
         """
         host = self.current

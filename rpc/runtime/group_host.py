@@ -65,7 +65,7 @@ class GroupHost:
         self._loop = asyncio.get_running_loop()
         self._alarm = Alarm(self._tick)
         self._waits: set[asyncio.Task[None]] = set()
-        #: Why it is over; None: it is not.
+        #: The error that ended this host, or None while it runs.
         self.ended: HoldfastError | None = None
         #: The number of planned changes of leader under way, and what each of them awaits first.
         self.transfers = 0
@@ -163,7 +163,7 @@ class GroupHost:
 
     def _propose(self, framed: bytes, token: Token) -> None:
         if self.ended is not None:
-            return  # another leader looks after the group
+            return  # Another leader runs the group now.
         if token.kind is Kind.DEFINE and self._auditor.writes:
             framed = self._noted(framed, token)
         try:
@@ -199,7 +199,7 @@ class GroupHost:
         try:
             await self._bridge.wait_applied(index, self._settings.call_timeout)
         except HoldfastError as error:
-            # Answers that follow bring it here again; without any, nothing would be read.
+            # A later answer repeats this wait. Without one the rows stay unread, so the operator is warned.
             logger.warning(
                 "the rows of a group cannot be read yet: %s; check the disk if this continues", error
             )
@@ -220,7 +220,7 @@ class GroupHost:
             self.look()
             at = self.live.tick()
         except Exception:
-            # A fault of ours in one group: the clock of all the others must not stop with it.
+            # A bug in one group must not stop the timers of all other groups.
             logger.exception("a timer of a group failed unexpectedly; please report this traceback")
             at = self._loop.time() + _AFTER_A_FAULT_S
         if at is not None:

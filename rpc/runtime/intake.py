@@ -1,4 +1,4 @@
-"""The one way into the log for records: a chain of guards, then one function that proposes.
+"""Admits all records to the log, through a chain of guards and one function that proposes.
 
 The guards come in this order: permission, topic, priority, quota, backlog limit, load.
 """
@@ -22,7 +22,7 @@ from holdfast.rpc.overload.quotas import Parts, Quotas
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: Proposals for one write with idempotency keys. Each but the last met keys that others had just stored.
+#: A write with idempotency keys is proposed at most this often, if other calls keep storing its keys first.
 _ROUNDS = 4
 
 
@@ -84,7 +84,7 @@ class Intake:
             timeout: seconds for which the guards may hold the request.
             asked: the priority that the request names.
             refuse: the caller understands refusals, so the guards refuse it instead of holding it.
-            usage: what the request's stream has in flight.
+            usage: the calls and bytes that the request's stream has in flight.
             consumers: the groups whose records the request settles. Such a request ends work that was
                 admitted before: backlog limits slow it down, but neither they nor quotas nor load refuse it.
             by_job: the leader itself writes. It needs no permission, has no quota, and understands refusals.

@@ -34,7 +34,7 @@ STEP_TIMEOUT_S = 10.0
 MAX_REFUSALS = 16
 #: These refusals mean that the data has changed since the step was planned.
 CONFLICTS = (AlreadySettledError, FailedPreconditionError, FencedError, UnknownTopicError)
-#: Others count as writing for this long after their last entry.
+#: The log counts as busy for this long after an entry of another writer.
 _BUSY_S = 0.5
 
 

@@ -60,7 +60,7 @@ def delivery_response(batches: Parts, length: int) -> bytes:
 #: The number a member knows a partition by.
 SlotOf = Callable[[PartitionKey], int]
 
-#: For a member that waits for records and has not said how many it takes.
+#: This notice goes to a member that waits for records without having granted credits.
 NO_CREDITS = bus_pb2.SubscribeResponse(
     notice=bus_pb2.Notice(
         reason="NO_CREDITS",

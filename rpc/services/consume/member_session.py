@@ -31,9 +31,9 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.rpc.services.member_session")
 
-#: What clients of protocol 0 may say.
+#: A client of protocol 0 may send only these kinds of request.
 _FIRST_KINDS = ("start", "ack", "credit")
-#: How often a member is looked at that is waited for.
+#: The interval at which the broker checks whether a clogged member has read its responses.
 _CLOGGED_S = 0.01
 
 
@@ -41,7 +41,7 @@ class MemberSession:
     """Carries messages between a stream and its group.
 
     Args:
-        session: as the group knows it; ``wake`` is set by its ``notify``.
+        session: the group's state of the stream, whose ``notify`` sets ``wake``.
         records: deliver decoded records instead of batches.
         repaired: reads, and has damaged rows fetched from another node.
         egress: bounds what is on its way to the client.
@@ -65,7 +65,7 @@ class MemberSession:
         self._live = host.live
         self._host = host
         self._session = session
-        #: For a client of protocol 0.
+        #: Translates the messages of a client of protocol 0.
         self._dialect = None if session.hello.protocol else PlainDialect(host.live, session)
         self._wake = wake
         self._store = store
@@ -81,11 +81,11 @@ class MemberSession:
         #: Acks that wait until the next delivery has left.
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
-        #: When what became durable is told by itself.
+        #: The time at which pending confirmations are sent without waiting for a delivery.
         self._news_at: float | None = None
-        #: Its end was the client's wish.
+        #: The stream ended because the member left in an orderly way.
         self.orderly = False
-        #: Its end was what the client sent.
+        #: The stream ended because the client sent an invalid message.
         self.garbage = False
 
     def close(self) -> None:
@@ -132,7 +132,7 @@ class MemberSession:
                 self._host.look()
                 self._live.say_goodbye(session)
             elif not session.leaving:
-                # A process that was killed ends its stream like this, too: it may come back.
+                # A killed process also ends its stream this way, so the member may come back.
                 session.end(UnavailableError("the stream ended without a Leave"))
 
     async def _send_then_settle(self, request: bus_pb2.SubscribeRequest) -> None:
@@ -140,7 +140,7 @@ class MemberSession:
         credits, request.settle.credits = request.settle.credits, 0
         self._deferred_settle = request
         self._live.credit(self._session, credits)
-        await asyncio.sleep(0)  # ``messages`` has its turn
+        await asyncio.sleep(0)  # This lets ``messages`` send the next delivery.
         self._take_deferred()
 
     def _take_deferred(self) -> None:
@@ -236,7 +236,7 @@ class MemberSession:
 
     async def _wait(self, until: float) -> None:
         linger = self._session.holder.linger_until
-        # Over, and not asked, it would stay over, and nobody would ever wait.
+        # Only a fetch clears the linger time. Without one, an expired time would make this loop spin.
         if linger is not None and self._asks:
             until = min(until, linger)
         if self._news_at is not None:

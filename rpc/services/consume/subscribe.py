@@ -81,10 +81,10 @@ class SubscribeService(Service):
         except grpc.aio.AbortError:
             raise
         except RemoteStatusError as error:
-            del message  # see abort
+            del message  # `abort` explains why the message is freed first.
             await error.pass_on(context)
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            del message  # see abort
+            del message  # `abort` explains why the message is freed first.
             await abort(context, error)
         finally:
             self._sessions -= 1

@@ -1,7 +1,7 @@
-"""Publish and PublishStream.
+"""Serves Publish and PublishStream.
 
-No interceptors, no per-call objects that are not needed: a publish is parse,
-look up, check, propose, await, serialise.
+This is the hot path, so it has no interceptors and few objects per call. A publish is only parsed, looked up,
+checked, proposed, awaited and answered.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ from holdfast.v1 import bus_pb2
 Context = grpc.aio.ServicerContext[bytes, bytes]
 
 _RETRY_S = 0.005
-#: Records with idempotency keys under way on this node, beyond which publishes of them are refused:
-#: they cost an entry's apply more than their bytes say. Critical ones have an eighth more.
+#: The limit for records with idempotency keys in flight, which cost more to apply than their size suggests.
+#: Critical records may exceed it by an eighth.
 _MAX_KEYED = 10_000
 
 
@@ -76,7 +76,7 @@ class PublishService(Service):
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
             if seen is not None:
                 seen.reason = error.reason if isinstance(error, HoldfastError) else "INTERNAL"
-            del raw  # see abort
+            del raw  # `abort` explains why the request is freed first.
             await abort(context, error)
         finally:
             if seen is not None and self._emit is not None:
@@ -154,7 +154,7 @@ class PublishService(Service):
 
     @call("EventBus/PublishStream", Free.SERVICE, raw=True)
     async def publish_stream(self, requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
-        """Pipelined publishing: serialised requests in, serialised results out, in order."""
+        """Serve a pipelined stream of serialised requests, and yield their results in order."""
         counted = ExitStack()
         try:
             await self._intake.quotas.catch_up()
@@ -202,7 +202,7 @@ class PublishService(Service):
         )
 
     def _check_size(self, size: int) -> None:
-        # Beyond this it could never be admitted, and "try again" would be a lie.
+        # A larger request could never be admitted, so its error must not be retriable.
         limit = self._limits.max_inflight_bytes
         if size > limit:
             raise RecordTooLargeError(
@@ -213,7 +213,7 @@ class PublishService(Service):
 
     async def _read(self, incoming: Incoming, stream: Flow) -> None:
         try:
-            # What was read of a request must not be held while the next one is waited for.
+            # Each request is read in its own call, so that its bytes are freed before the next wait.
             while await self._read_one(incoming, stream):
                 pass
         finally:
@@ -222,11 +222,11 @@ class PublishService(Service):
             stream.end()
 
     async def _read_one(self, incoming: Incoming, stream: Flow) -> bool:
-        """Start the next request of a stream; False: there is none."""
+        """Start a stream's next request; return False at the end of the stream."""
         raw = await incoming.next(stream)
         if raw is None:
             return False
-        # One that is too large is not held: only its refusal waits in line.
+        # The size is capped, because only the refusal of an oversized request is kept.
         size = min(len(raw), self._limits.max_inflight_bytes)
         await stream.room_for(size)
         await incoming.admit(size)
@@ -307,7 +307,7 @@ class PublishService(Service):
         except BaseException:
             ticket.release()
             raise
-        # Not when the answer is taken: a caller that reads none would hold the room.
+        # The ticket is released before the answer is sent, so that a client that does not read holds no room.
         entry.future.add_done_callback(ticket.release)
 
     async def _propose(
@@ -329,8 +329,8 @@ class PublishService(Service):
             try:
                 return ticket.propose(prepared.op, (prepared.records,), self._default_timeout)
             except OverloadedError:
-                # To refuse this one and take the next would tear a gap into the
-                # producer's sequence: hold the stream instead.
+                # The stream waits, because refusing this request and accepting the next would leave a gap in
+                # the producer's sequence.
                 if asyncio.get_running_loop().time() >= deadline:
                     raise
                 await asyncio.sleep(_RETRY_S)
@@ -338,7 +338,7 @@ class PublishService(Service):
 
 @dataclass(slots=True)
 class _Observed:
-    """What telemetry wants to know of a publish."""
+    """Collects the facts about one publish for telemetry."""
 
     size: int
     started: float

@@ -1,4 +1,4 @@
-"""From a PublishRequest to one operation of the log. No I/O, no awaiting.
+"""Converts a PublishRequest to one log operation, without I/O or awaits.
 
 This is the broker's hottest code: the request is parsed once, a batch's bytes
 are checked and passed on untouched, and only what the caller sent as plain
@@ -34,7 +34,7 @@ _MAX_PRODUCER_ID = (1 << 63) - 1
 
 
 class TopicFacts(Protocol):
-    """What publishing needs to know of a topic; sizes in bytes."""
+    """Describes the fields of a topic that publishing needs. Sizes are in bytes."""
 
     @property
     def id(self) -> int: ...
@@ -56,7 +56,7 @@ class TopicFacts(Protocol):
 
 
 class Prepared(msgspec.Struct, frozen=True):
-    """A framed operation, and for plain records the partition of each.
+    """Holds a framed operation, and for plain records the partition of each.
 
     ``keyed``, when given, takes the place of both.
     """
@@ -68,24 +68,21 @@ class Prepared(msgspec.Struct, frozen=True):
 
     @property
     def records(self) -> int:
-        """How many records it appends."""
+        """Return the number of records that the operation appends."""
         if self.keyed is not None:
             return self.keyed.records
         return 0 if self.appended is None else sum(each.count for each in self.appended.batches)
 
 
 class Parsed(msgspec.Struct, frozen=True):
-    """A PublishRequest; ``batches``, when given, are those taken out of ``message``."""
+    """Holds a PublishRequest; ``batches``, when given, are those taken out of ``message``."""
 
     message: bus_pb2.PublishRequest
     batches: list[OpenItem] | None = None
 
 
 def parse_publish(raw: bytes) -> Parsed:
-    """
-    Raises:
-        InvalidArgumentError: the bytes are no PublishRequest.
-    """
+    """Parse a PublishRequest, or raise ``InvalidArgumentError`` if it is malformed."""
     try:
         opened = open_publish(raw) if len(raw) >= OPEN_BYTES else None
         if opened is not None:
@@ -99,7 +96,7 @@ class PublishEncoder:
     """Checks requests against limits and turns them into operations.
 
     Args:
-        limits: of this broker; a topic's ``max_record_bytes`` goes before them.
+        limits: this broker's limits. A topic's ``max_record_bytes`` takes precedence.
         clock: stamps plain records that carry no timestamp.
     """
 
@@ -116,15 +113,15 @@ class PublishEncoder:
         self._turn = itertools.count()
 
     def prepare(self, parsed: Parsed, topic: TopicFacts, *, streamed: bool = False) -> Prepared:
-        """The operation that appends the request's records.
+        """Build the operation that appends the request's records.
 
         Args:
-            streamed: of a PublishStream, which takes no idempotency keys.
+            streamed: the request came over a PublishStream, which takes no idempotency keys.
 
         Raises:
             InvalidArgumentError: a field is missing, out of range or contradicts another.
             UnknownPartitionError: the topic has no such partition.
-            MalformedBatchError, CorruptBatchError, RecordTooLargeError: of a batch.
+            MalformedBatchError, CorruptBatchError, RecordTooLargeError: a batch is invalid.
             FailedPreconditionError: the topic takes no idempotency keys.
         """
         request = parsed.message
@@ -152,9 +149,9 @@ class PublishEncoder:
         return Prepared(encode_op(op, blobs), spread, appended=op.append)
 
     def keyed(self, request: bus_pb2.PublishRequest, topic: TopicFacts, *, keyless: int) -> KeyedPublish:
-        """The request's records, with idempotency keys or without, for an operation of the caller's own.
+        """Prepare a request's records, with or without idempotency keys, for the caller's own operation.
 
-        How much they are together is for the caller to look at.
+        The caller must check their total size.
 
         Args:
             keyless: decides which partition takes the records without a key.
@@ -218,7 +215,7 @@ class PublishEncoder:
         batches: Iterable[bus_pb2.PartitionBatch | OpenItem],
         topic: TopicFacts,
     ) -> tuple[log_pb2.Op, list[bytes], bool]:
-        """The operation, its batches, and whether idempotency keys came with one."""
+        """Return the operation, its batches, and whether any batch has idempotency keys."""
         op = log_pb2.Op()
         append = op.append
         append.topic_id = topic.id
@@ -260,8 +257,8 @@ class PublishEncoder:
     def _append_records(
         self, request: bus_pb2.PublishRequest, topic: TopicFacts, keyless: int | None = None
     ) -> tuple[log_pb2.Op, list[bytes], list[int], Iterable[list[int]]]:
-        """The operation, its batches, the partition of each record, and the records of each batch."""
-        # Column by column: one C-speed pass each instead of Python per record.
+        """Return the operation, its batches, the partition of each record, and the records of each batch."""
+        # Each column takes one pass in C, which is faster than Python code for each record.
         records = list(request.records)
         keys = list(map(_KEY, records))
         spread = self._spread(request, topic, keys, keyless)
@@ -302,9 +299,9 @@ class PublishEncoder:
     def _spread(
         self, request: bus_pb2.PublishRequest, topic: TopicFacts, keys: list[bytes], keyless: int | None
     ) -> list[int]:
-        """The partition of each record.
+        """Return the partition of each record.
 
-        Those without a key stay together, where ``keyless`` says or in the next partition round.
+        Records without a key share one partition, which is chosen by ``keyless`` or else round-robin.
         """
         partitions = topic.partitions
         if request.HasField("partition"):
@@ -343,7 +340,7 @@ def _keyed_batches(
 
 
 def _batch_keys(request: bus_pb2.PublishRequest, op: log_pb2.Op) -> tuple[list[bytes], list[range]]:
-    """The idempotency keys of all records, and which records of the request each batch holds."""
+    """Return the idempotency keys of all records, and which records of the request each batch holds."""
     keys: list[bytes] = []
     callers: list[range] = []
     for item, facts in zip(request.batches, op.append.batches, strict=True):
@@ -356,7 +353,7 @@ def _batch_keys(request: bus_pb2.PublishRequest, op: log_pb2.Op) -> tuple[list[b
 
 def _check_keyed(request: bus_pb2.PublishRequest, topic: TopicFacts, records: int, *, streamed: bool) -> None:
     if streamed:
-        # Its results come in order: the second commit that known keys take would hold up all that follow.
+        # A stream's results keep their order, so the second commit that known keys need would delay them all.
         raise invalid(
             "idempotency_keys", "a PublishStream does not accept them: send these records with Publish"
         )
@@ -380,7 +377,7 @@ def add_positions(response: bus_pb2.PublishResponse, spread: list[int]) -> None:
     add = response.positions.add
     for partition in spread:
         offset = following[partition]
-        if offset >= 0:  # -1: a duplicate so old that its place is not remembered
+        if offset >= 0:  # The offset is -1 for a duplicate whose position is no longer remembered.
             following[partition] = offset + 1
         add(partition=partition, offset=offset)
 

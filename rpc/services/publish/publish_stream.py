@@ -1,7 +1,7 @@
-"""What one PublishStream has under way, in order and bounded, and when its next request is read.
+"""Tracks and limits a PublishStream's requests in flight, and decides when to read the next one.
 
-gRPC takes in a whole message as soon as it is asked for one, however large that is. So on a node with much
-under way a stream asks only when there is room for a request like its last one.
+A read makes gRPC receive a whole message, however large. So on a crowded node, a stream reads only when there
+is room for a request of the same size as its last one.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from holdfast.v1 import bus_pb2
 
 #: A message of results is sent before it grows past this many of them.
 _RESULTS_PER_MESSAGE = 4096
-#: What ``read`` gives when there are no more; the stubs do not know it.
+#: ``read`` returns this value at the end of the stream. gRPC's type stubs lack it.
 _EOF: Any = grpc.aio.EOF  # type: ignore[attr-defined]
-#: How long room is kept for a request that is expected: its client may have no more to send.
+#: Room for an expected request is kept only this long, because the client may have nothing more to send.
 _EXPECTED_S = 0.25
 
 
 @dataclass(eq=False, slots=True)
 class InFlight:
-    """A request of a stream: waiting for ``future``, or failed with ``error``."""
+    """Holds a stream's request, which either waits for ``future`` or has failed with ``error``."""
 
     size: int
     request_id: int = 0
@@ -41,11 +41,11 @@ class InFlight:
     spread: list[int] | None = None
     error: HoldfastError | None = None
     topic: str = ""
-    started: float = 0.0  # only when measured
-    traces: Iterable[bus_pb2.RecordTrace] = ()  # likewise
-    pause_ms: int = 0  # what its producer is asked for
-    may_resume: bool = False  # refused early: its stream can be used again
-    reserved: bool = False  # an admitted reservation, which has no result
+    started: float = 0.0  # This field and the next are set only for telemetry.
+    traces: Iterable[bus_pb2.RecordTrace] = ()
+    pause_ms: int = 0  # The producer is asked to pause this long.
+    may_resume: bool = False  # The request was refused early, so the stream can continue.
+    reserved: bool = False  # The request is an admitted reservation, which has no result.
     invalid_records: Iterable[bus_pb2.InvalidRecord] = ()
 
     @property
@@ -54,29 +54,27 @@ class InFlight:
 
 
 class Incoming:
-    """The requests of a stream, each read when there is room for it.
+    """Reads a stream's requests, each when the node has room for it.
 
-    Args:
-        requests: as gRPC hands them to a handler.
-        context: of the call. Its ``read`` is preferred: gRPC's iterator keeps a message until the next one.
-        admission: of the node.
+    The ``read`` of ``context`` is preferred to ``requests``, because gRPC's iterator keeps each message in
+    memory until the next one arrives.
     """
 
     def __init__(self, requests: AsyncIterator[bytes], context: Any, admission: Admission) -> None:
         read = getattr(context, "read", None)
         self._read: Callable[[], Awaitable[Any]] = read or (lambda: anext(requests, _EOF))
         self._admission = admission
-        #: Its last request was of critical records.
+        #: The stream's last request had critical records.
         self.urgent = False
         self._expected = 0
         self._kept = 0
         self._lapse: asyncio.TimerHandle | None = None
 
     async def next(self, flow: Flow) -> bytes | None:
-        """Read a request; None: there are no more. It is admitted by ``admit``."""
+        """Read a request, or return None at the end of the stream. The caller then calls ``admit``."""
         # After a refusal the next request may come late: no room is kept for it.
         if self._admission.crowded and flow.refusal is None:
-            # Room that is kept for a client that waits for an answer before it sends more would be lost.
+            # The stream waits for its share first, because a client that awaits answers would waste room.
             await flow.room_for(self._expected, self._admission.share)
             if self._expected:
                 await self._keep_room()
@@ -109,7 +107,7 @@ class Incoming:
 
 
 class Flow:
-    """What one PublishStream has in flight, in order and bounded."""
+    """Tracks and limits the requests that one PublishStream has in flight, in order."""
 
     def __init__(self, limits: Limits, emit: EventSink | None = None) -> None:
         self._max_requests = limits.stream_inflight_requests
@@ -117,24 +115,24 @@ class Flow:
         self._entries: deque[InFlight] = deque()
         self._bytes = 0
         self._ended = False
-        self._changed: asyncio.Future[None] | None = None  # the writer waits for an entry
-        self._room: asyncio.Future[None] | None = None  # the reader waits for room
+        self._changed: asyncio.Future[None] | None = None  # The writer awaits this for a new entry.
+        self._room: asyncio.Future[None] | None = None  # The reader awaits this for room.
         self.reader: asyncio.Task[None] | None = None
         self.closing = False
-        #: What of it is on its way into the log.
+        #: The stream's calls and bytes at the load shedder.
         self.usage = Usage()
-        #: Why a request was refused early: all later ones are as well, until one resumes.
+        #: After an early refusal, all requests fail with this error until one sets ``resumes``.
         self.refusal: HoldfastError | None = None
         self.reservation = Reservation(emit)
 
     def close(self) -> None:
-        """The broker stops: read no more."""
+        """Stop reading requests, because the broker stops."""
         self.closing = True
         if self.reader is not None:
             self.reader.cancel()
 
     async def room_for(self, size: int, most: int | None = None) -> None:
-        """Wait until another request of this size may be under way, one at least.
+        """Wait until the stream has room for a request of this size, or has no request in flight.
 
         Args:
             most: bytes that the stream may have under way now.
@@ -171,7 +169,7 @@ class Flow:
         return True
 
     def take_ready(self) -> list[InFlight]:
-        """The answered requests at the head, in order."""
+        """Remove and return the answered requests at the head, in order."""
         entries = self._entries
         taken: list[InFlight] = []
         while entries and entries[0].ready and len(taken) < _RESULTS_PER_MESSAGE:
