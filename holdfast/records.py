@@ -1,4 +1,4 @@
-"""Record batches: encode, decode and check them, and route keys to partitions.
+"""Encodes, decodes and checks record batches, and routes keys to partitions.
 
 A leaf module: client and brokers share it, so that what one writes the other
 accepts. A batch keeps its records column by column (``Records`` in
@@ -33,12 +33,12 @@ from holdfast.v1 import records_pb2
 _MIN_TIME = -(1 << 63)
 _MAX_TIME = (1 << 63) - 1
 _MAX_HEADER_NAME_BYTES = 256
-#: The least a header takes in an encoded RecordHeaders: tag, length, nothing.
+#: An empty header takes this many bytes in an encoded RecordHeaders, for its tag and its length.
 _MIN_HEADER_ENCODED = 2
 _ZSTD_LEVEL = 3
-#: A frame says how much memory its reader needs; more than this is refused.
+#: A zstd frame that needs a larger window than this is refused, to bound the reader's memory.
 _ZSTD_WINDOW = 16 << 20
-#: From this size of its values on a column is read and written in place; below, protobuf is faster.
+#: A column with this many bytes of values is read and written in place. For less, protobuf is faster.
 _IN_PLACE_BYTES = 32 << 10
 #: Translates the last byte of a varint to 1, and all others to 0.
 _ENDS_VARINT = bytes(byte < 0x80 for byte in range(256))
@@ -48,7 +48,7 @@ _hash_key = xxhash.xxh64_intdigest
 
 
 class Compression(IntEnum):
-    """How a batch's records are compressed; the numbers are those on the wire."""
+    """Says how a batch's records are compressed; the numbers are those on the wire."""
 
     NONE = records_pb2.COMPRESSION_NONE
     ZSTD = records_pb2.COMPRESSION_ZSTD
@@ -56,7 +56,7 @@ class Compression(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class BatchLimits:
-    """What a broker accepts; all in bytes but ``max_headers``. Holdfast's own headers do not count.
+    """Holds a broker's limits, in bytes except for ``max_headers``. Holdfast's own headers do not count.
 
     Attributes:
         max_record_bytes: key, value, header names and header values of one
@@ -80,7 +80,7 @@ DEFAULT_LIMITS = BatchLimits()
 
 
 class BatchFacts(msgspec.Struct, frozen=True, gc=False):
-    """What a checked batch holds. Times in microseconds since the Unix epoch."""
+    """Describes a checked batch. Times are in microseconds since the Unix epoch."""
 
     count: int
     min_timestamp_us: int
@@ -88,7 +88,7 @@ class BatchFacts(msgspec.Struct, frozen=True, gc=False):
 
 
 class DecodedBatch:
-    """The records of a batch. Each column becomes a list when first asked for.
+    """Holds the records of a batch. Each column becomes a list when first asked for.
 
     Every column has ``count`` entries; do not change the lists.
     """
@@ -125,12 +125,12 @@ class DecodedBatch:
 
     @property
     def has_keys(self) -> bool:
-        """False when no record has a key."""
+        """Tell whether any record has a key."""
         return len(self._records.keys) > 0
 
     @property
     def has_headers(self) -> bool:
-        """False when no record has headers."""
+        """Tell whether any record has headers."""
         return self.header_column is not None
 
     @property
@@ -141,14 +141,14 @@ class DecodedBatch:
 
     @property
     def keys(self) -> list[bytes]:
-        """One key per record; ``b""`` means none."""
+        """Return one key per record; ``b""`` means none."""
         if self._keys is None:
             self._keys = self._records.keys[:] or [b""] * self.count
         return self._keys
 
     @property
     def timestamps_us(self) -> list[int]:
-        """Event times, microseconds since the Unix epoch."""
+        """Return the event times, in microseconds since the Unix epoch."""
         if self._timestamps is None:
             base = self._records.base_timestamp_us
             deltas = self._records.timestamp_deltas_us
@@ -157,14 +157,14 @@ class DecodedBatch:
 
     @property
     def headers(self) -> list[Headers]:
-        """One sequence of (name, value) pairs per record; empty for most."""
+        """Return one sequence of (name, value) pairs per record; empty for most."""
         if self._headers is None:
             column = self.header_column
             self._headers = [()] * self.count if column is None else column.decode()
         return self._headers
 
     def header(self, name: str) -> list[bytes]:
-        """The value of one header per record, its first one of this name; ``b""`` without."""
+        """Return each record's first value of the header with this name, or ``b""`` if it has none."""
         column = [b""] * self.count
         for entry in self._records.headers:
             for header in entry.headers:
@@ -175,7 +175,7 @@ class DecodedBatch:
 
 
 def partition_for(key: bytes, partitions: int) -> int:
-    """The partition of a keyed record: xxh64(key) mod ``partitions``.
+    """Return the partition of a keyed record: xxh64(key) mod ``partitions``.
 
     Raises:
         ValueError: ``partitions`` is not positive.
@@ -192,7 +192,7 @@ def encode_batch(
     headers: Sequence[Headers | None] | None = None,
     compression: Compression | int = Compression.NONE,
 ) -> bytes:
-    """A serialised RecordBatch; see ``encode_parts``."""
+    """Return a serialised RecordBatch; see ``encode_parts``."""
     return b"".join(encode_parts(values, keys, timestamps_us, headers, compression))
 
 
@@ -203,7 +203,7 @@ def encode_parts(
     headers: Sequence[Headers | None] | None = None,
     compression: Compression | int = Compression.NONE,
 ) -> tuple[bytes, bytes]:
-    """A serialised RecordBatch in two parts, for whoever puts it into something larger anyway.
+    """Return a serialised RecordBatch in two parts, which saves a copy if the caller joins more bytes.
 
     Args:
         values: one per record; at least one.
@@ -211,7 +211,7 @@ def encode_parts(
         timestamps_us: event times in microseconds since the Unix epoch, one
             per value, or one for all; None is time 0.
         headers: None, or one sequence of (name, value) pairs, or None, per value.
-        compression: of the records; worth its time from about 1 KiB on.
+        compression: the codec for the records. Compression is worth its time from about 1 KiB on.
 
     Raises:
         MalformedBatchError: no values, columns of different lengths, or a
@@ -291,14 +291,14 @@ class BatchCutter:
 
 
 def decode_batch(data: bytes | OpenBatch, *, max_bytes: int = 64 << 20) -> DecodedBatch:
-    """The records of a stored batch; its CRC and the lengths of its columns are checked.
+    """Decode a stored batch, and check its CRC and the lengths of its columns.
 
     Args:
         data: a serialised RecordBatch; it may have been taken apart by ``wire_format.open_batch``.
         max_bytes: bound on the decompressed records.
 
     Raises:
-        MalformedBatchError: it does not parse or contradicts itself.
+        MalformedBatchError: the batch does not parse or contradicts itself.
         CorruptBatchError: the CRC does not match.
         RecordTooLargeError: the records are larger than ``max_bytes``.
     """
@@ -334,7 +334,7 @@ def check_batch(
     thereby acknowledge, what they cannot check.
 
     Raises:
-        MalformedBatchError: it does not parse, is empty, or contradicts itself.
+        MalformedBatchError: the batch does not parse, is empty, or contradicts itself.
         CorruptBatchError: the CRC does not match.
         RecordTooLargeError: a record, key, header or the batch is over its limit.
     """
@@ -405,7 +405,7 @@ def _encode_times(timestamps_us: Sequence[int] | int | None, count: int) -> tupl
 
 
 def _envelope(count: int, compression: int, payload: bytes) -> tuple[bytes, bytes]:
-    """A serialised RecordBatch, put together by hand: all before the payload, and that.
+    """Serialise a RecordBatch by hand, and return its head and its payload.
 
     The protobuf runtime grows its buffer by doubling and copies the payload
     several times over; that was half the time of encoding a batch.
@@ -425,7 +425,7 @@ def _envelope(count: int, compression: int, payload: bytes) -> tuple[bytes, byte
 
 
 def _open(data: bytes) -> OpenBatch | records_pb2.RecordBatch:
-    """The envelope by hand, or by protobuf where it is small, or not as we write it."""
+    """Parse a batch's envelope by hand, or with protobuf if it is small or has an unusual layout."""
     opened = open_batch(data) if len(data) >= _IN_PLACE_BYTES else None
     if opened is not None:
         return opened
@@ -456,9 +456,9 @@ def _varint(value: int) -> int:
 def _parse_records(
     batch: OpenBatch | records_pb2.RecordBatch, max_bytes: int
 ) -> tuple[records_pb2.Records, ValueColumn | None, int]:
-    """The records and their size in bytes, decompressed; the CRC is checked first.
+    """Check the CRC, and return the records, their column of values, and their uncompressed size.
 
-    With a column the records hold everything but the values, which need no parsing.
+    If a column is returned, the values were located without parsing, and the records lack them.
     """
     payload = batch.records
     crc = _crc32c(payload)
@@ -475,7 +475,7 @@ def _parse_records(
             column = find_values(payload, batch.count)
             if column is not None:
                 rest = records_pb2.Records.FromString(payload[column.end :])
-                if not rest.values:  # else they are more than the batch says
+                if not rest.values:  # Further values mean that the batch's count is wrong.
                     return rest, column, len(payload)
         return records_pb2.Records.FromString(payload), None, len(payload)
     except DecodeError as error:
@@ -564,7 +564,7 @@ def _largest_record(records: records_pb2.Records, column: ValueColumn | None, li
 
 def _time_span(records: records_pb2.Records) -> tuple[int, int]:
     base = records.base_timestamp_us
-    deltas = records.timestamp_deltas_us[:]  # a list: min and max of it are 3 times faster
+    deltas = records.timestamp_deltas_us[:]  # A list makes min and max 3 times faster.
     if not deltas:
         return base, base
     first, last = base + min(deltas), base + max(deltas)
@@ -581,7 +581,7 @@ def _too_large(what: str, size: int, limit: int) -> RecordTooLargeError:
 
 
 class _Codecs(threading.local):
-    """zstd contexts: costly to make, and of one thread each."""
+    """Keeps zstd contexts per thread, because they are costly to create and not thread-safe."""
 
     def __init__(self) -> None:
         self.compressor = zstandard.ZstdCompressor(level=_ZSTD_LEVEL)

@@ -1,4 +1,4 @@
-"""The asynchronous client: the public face of everything in this package."""
+"""Defines the asynchronous client, which is the public interface of this package."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ class Client(
             await session.close()
         connection = Connection(self._endpoints, self.options, self._effects)
         await connection.start()
-        if self._session is not None:  # another task was faster
+        if self._session is not None:  # Another task has opened the client meanwhile.
             await connection.close()
             return self
         self._session = Session(connection, self.options)
@@ -354,10 +354,11 @@ class Client(
     # -- parts -----------------------------------------------------------------------
 
     def _open_session(self) -> Session:
-        """
+        """Return the open session.
+
         Raises:
             ClosedError: the client is not open.
-            FailedPreconditionError: it is, in another event loop.
+            FailedPreconditionError: the client was opened in another event loop.
         """
         session = self._session
         if session is None:
@@ -398,7 +399,7 @@ class Client(
         return self._open_session().connection
 
     def _forget(self, topic: str) -> None:
-        """What was known of a topic holds no longer."""
+        """Drop a topic's cached metadata."""
         self._open_session().producers.forget(topic)
 
 

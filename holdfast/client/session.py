@@ -1,4 +1,4 @@
-"""What a client has from its start to its end: connection and publishers, on one event loop."""
+"""Holds an open client's connection and producers, which belong to one event loop."""
 
 from __future__ import annotations
 
@@ -22,11 +22,7 @@ logger = logging.getLogger(__name__)
 
 
 class Session:
-    """An open client. A client that is opened again gets another one.
-
-    Args:
-        connection: it has found a broker.
-    """
+    """Holds the parts of an open client, around a started connection. Reopening creates a new session."""
 
     def __init__(self, connection: Connection, options: ClientOptions) -> None:
         self.loop = asyncio.get_running_loop()
@@ -42,7 +38,7 @@ class Session:
 
     @property
     def closing(self) -> bool:
-        """Whether its end has begun."""
+        """Tell whether ``close`` has been called."""
         return self._end is not None
 
     def health(self) -> ClientHealth:
@@ -61,7 +57,7 @@ class Session:
 
     @property
     def forsaken(self) -> bool:
-        """Nobody can close it any more: its event loop has ended, or is in the parent of this fork."""
+        """Tell whether the session cannot be closed, because its loop has ended or is a parent process's."""
         return self.loop.is_closed() or self._process != os.getpid()
 
     def check_caller(self) -> None:
@@ -89,14 +85,14 @@ class Session:
             )
 
     async def close(self, *, failed: bool = False) -> None:
-        """End all parts, each whatever becomes of the others.
+        """Close all parts, even if some of them fail.
 
         Args:
-            failed: by an exception, which is what the caller hears of: waiting records and acks have a few
+            failed: an exception is ending the client's block. Waiting records and acks then get only a few
                 seconds, and members end without leaving their groups.
 
         Raises:
-            HoldfastError: the first thing that was lost; never when it has failed already.
+            HoldfastError: the first error of any part. With ``failed``, errors are only logged.
         """
         if self._end is not None:
             await asyncio.shield(self._end)
@@ -135,7 +131,7 @@ class Session:
             logger.warning("records that no broker acknowledged before the client was left: %d", lost)
 
     async def abandon(self) -> None:
-        """End at once: what waits is lost."""
+        """Close at once, and drop the unsent records and acks."""
         gone = ClosedError("the client has been closed")
         try:
             await self._all([subscription.abandon() for subscription in list(self.subscriptions)])
@@ -145,6 +141,6 @@ class Session:
 
     async def _all(self, parts: Sequence[Awaitable[None]]) -> None:
         for result in await asyncio.gather(*parts, return_exceptions=True):
-            # A part that somebody else has closed meanwhile is closed.
+            # It is no error if another task has closed a part meanwhile.
             if result is not None and not isinstance(result, ClosedError | asyncio.CancelledError):
                 self._errors.append(result)

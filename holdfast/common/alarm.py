@@ -1,4 +1,4 @@
-"""A timer for loops that wait again after each message."""
+"""Provides a timer for loops that wait again after each message."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from collections.abc import Callable
 
 
 class Alarm:
-    """Calls back no later than asked, and maybe sooner: the callback looks at the time.
+    """Calls back at the requested time or sooner, so the callback must check the time.
 
-    A timer that rings soon enough is kept. To make one for each message and cancel it costs more than to
-    wake once in vain.
+    An earlier timer is kept, because one needless wake-up costs less than a new timer for each message.
     """
 
     __slots__ = ("_at", "_callback", "_loop", "_timer")
@@ -19,7 +18,7 @@ class Alarm:
         self._callback = callback
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self._at = 0.0  # of a time that has come, uvloop gives a handle that does not say when
+        self._at = 0.0  # The time is kept here, because uvloop's handle for a past time does not report it.
 
     def ring_by(self, at: float) -> None:
         """Call back by this time of the loop."""

@@ -1,4 +1,4 @@
-"""How soon records matter when a broker cannot take everything at once."""
+"""Defines the priorities by which an overloaded broker chooses among publishes."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from holdfast.errors import InvalidArgumentError
 
 
 class Priority(IntEnum):
-    """Of a topic or a publish; the numbers are those of the wire."""
+    """Names the priority of a topic or a publish. The numbers are those on the wire."""
 
     CRITICAL = 1
     NORMAL = 2
-    #: Refused first.
+    #: An overloaded broker refuses these records first.
     BULK = 3
 
     @property
     def word(self) -> str:
-        """What people call it."""
+        """Return the name that users write."""
         return self.name.lower()
 
 
@@ -25,10 +25,7 @@ WORDS = tuple(priority.word for priority in Priority)
 
 
 def parse_priority(word: str, field: str = "priority") -> Priority:
-    """
-    Raises:
-        InvalidArgumentError: there is no priority of this name.
-    """
+    """Return the priority with this name, or raise ``InvalidArgumentError``."""
     if not isinstance(word, str) or word not in WORDS:
         raise InvalidArgumentError(
             f"priority must be {', '.join(WORDS[:-1])} or {WORDS[-1]}, not {str(word)[:40]!r}",
@@ -38,10 +35,10 @@ def parse_priority(word: str, field: str = "priority") -> Priority:
 
 
 def priority_of(topic: int, publish: int = 0) -> Priority:
-    """The priority of a publish: the lower one of its own and its topic's.
+    """Return the lower of a publish's priority and its topic's.
 
     Args:
-        topic: its number on the wire; 0: normal.
-        publish: likewise; 0: as the topic.
+        topic: the topic's wire value, where 0 means normal.
+        publish: the request's wire value, where 0 means the topic's priority.
     """
     return Priority(min(Priority.BULK, max(topic or Priority.NORMAL, publish)))

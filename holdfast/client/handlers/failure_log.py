@@ -23,11 +23,7 @@ from holdfast.text.plain_text import plain
 
 
 class FailureLog:
-    """Logs the failures of one handler.
-
-    Args:
-        name: the handler's.
-    """
+    """Logs the failures of the handler called ``name``."""
 
     def __init__(
         self, log: logging.Logger, name: str, options: Options, policy: Policy, unknown: UnknownTypes
@@ -39,11 +35,7 @@ class FailureLog:
         self._unknown = unknown
 
     def warn(self, text: str, records: Sequence[Record], call: Job | None) -> None:
-        """Log a warning of the runner's core.
-
-        Args:
-            call: in which it happened.
-        """
+        """Log a warning of the runner's core, in the context of ``call``."""
         self._say(logging.WARNING, call, records, "%s", text)
 
     def halved(self, job: Job, error: BaseException) -> None:
@@ -60,7 +52,7 @@ class FailureLog:
         """Log that a record's value does not decode into the handler's type.
 
         Args:
-            call: the first job of its batch.
+            call: the first job of the record's batch.
         """
         verdict = _verdict(job, decisions)
         fate = self._fate(job.record, verdict)
@@ -79,10 +71,10 @@ class FailureLog:
         """Log the exception of a call and the outcome of its record.
 
         Args:
-            apart: records of its batch that it was not called with.
+            apart: the batch's records that were left out of the call.
         """
         place = job.place
-        # Of a batch one stands for all: the first that was not taken away.
+        # A batch is represented by its first record that the broker has not taken back.
         told = [(each.record, _verdict(each, decisions)) for each in job.batch if each not in apart]
         ours = [each for each in told if each[1] is not None]
         record, verdict = ours[0] if ours else (job.record, None)
@@ -97,7 +89,7 @@ class FailureLog:
         elif isinstance(error, RecordTaken):
             info("%s is settled, or another member's: nothing was committed: %s", place, error)
         elif verdict.outcome is Outcome.ACK:
-            warn("%s failed", place, traceback=error)  # at most once; that it is lost is said
+            warn("%s failed", place, traceback=error)  # The core logs the loss of an at-most-once record.
         elif explicit(error) is not None:
             info("%s %s, as the handler asked: %s", place, fate, verdict.error)
         elif job.why is Why.STOPPED:
@@ -122,11 +114,7 @@ class FailureLog:
         *facts: object,
         traceback: BaseException | None = None,
     ) -> None:
-        """Write a line about records.
-
-        Args:
-            call: in whose context; None, or one that never began: in that of the caller.
-        """
+        """Log a line about records, in the context of ``call`` if that call has begun."""
         if not self._log.isEnabledFor(level):
             return
         name = self._name if call is None or call.handler is None else call.handler.name

@@ -13,10 +13,10 @@ from holdfast.client.handlers.timers import Timer, Timers
 
 logger = logging.getLogger(__name__)
 
-#: Told of the group's durable offsets; a coroutine function, or a function, which is called in a thread.
+#: A ``prune`` receives the group's durable offsets. If it is not a coroutine function, it runs in a thread.
 Prune: TypeAlias = Callable[[dict[Partition, int]], Any]
 
-#: Seconds to the first call at the latest: a program that is started anew often prunes, too.
+#: The first call comes within these seconds, so that a program that restarts often still prunes.
 _FIRST = 60.0
 
 
@@ -24,8 +24,8 @@ class Pruning:
     """Calls ``prune`` at intervals while the handler runs, one call at a time.
 
     Args:
-        prune: None: nothing is called.
-        every: seconds.
+        prune: the function to call, if any.
+        every: the seconds between calls.
         committed: the group's durable offsets, as far as they are known here.
         spawn: starts a task.
     """

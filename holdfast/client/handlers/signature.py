@@ -19,7 +19,7 @@ from holdfast.errors import InvalidArgumentError
 if sys.version_info >= (3, 14):
     import annotationlib
 
-#: What a parameter may be, as places in the values of a call.
+#: The roles of a handler's parameters, as indexes into ``Values``.
 PAYLOAD, RECORD, CONTEXT, TRANSACTION, CLIENT = range(5)
 
 _BY_NAME = {
@@ -29,7 +29,7 @@ _BY_NAME = {
     "transaction": TRANSACTION,
     "tx": TRANSACTION,
 }
-#: Of annotations that are only imported for type checkers.
+#: Annotations that are imported only for type checkers are matched by their text.
 _BY_WRITTEN = {"Record": RECORD, "Context": CONTEXT, "Transaction": TRANSACTION}
 _TEXT = {
     PAYLOAD: "payload",
@@ -38,9 +38,9 @@ _TEXT = {
     TRANSACTION: "transaction",
     CLIENT: "client",
 }
-#: What several may come as.
+#: A batch's parameter may be annotated with any of these containers.
 _LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
-#: By name, so that a handler without one does not pay for it.
+#: The class is matched by name, so that a handler without transactions need not import it.
 _TRANSACTION_CLASS = ("holdfast.client.publishing.transaction", "Transaction")
 #: The clients are known by name, because they import this module.
 _CLIENT_MODULES = {"Client": "holdfast.client.client", "SyncClient": "holdfast.client.blocking.client"}
@@ -55,8 +55,8 @@ class Values(NamedTuple):
     """Holds the possible arguments of a handler, indexed by PAYLOAD, RECORD and the other places.
 
     Attributes:
-        payload: of a batch, a list of them.
-        record: of a batch, a list of them.
+        payload: the decoded value, or a list of values for a batch.
+        record: the record, or a list of records for a batch.
     """
 
     payload: Any
@@ -72,9 +72,9 @@ class Signature(NamedTuple):
     Attributes:
         positional: places in ``Values``, one per positional argument.
         keyword: the same, by the names of parameters that are named in the call.
-        payload: the payload's type as annotated, of a batch that of one; None when there is no annotation,
+        payload: the annotated type of one payload, even in a batch. It is None if there is no annotation,
             or no payload.
-        is_async: it is a coroutine function; others run in threads.
+        is_async: the handler is a coroutine function. Other handlers run in threads.
     """
 
     positional: tuple[int, ...]
@@ -104,11 +104,11 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
     ``Client`` or ``SyncClient`` is given the worker's client.
 
     Args:
-        payload_given: the payload's type was said apart from the signature.
+        payload_given: the payload's type was given as an option.
         batch: several records are handed over at once.
 
     Raises:
-        InvalidArgumentError: it cannot be called as a handler.
+        InvalidArgumentError: the function cannot be called as a handler.
     """
     if not callable(function) or isinstance(function, type):
         raise _wrong(function, "a handler must be a function")
@@ -229,7 +229,7 @@ def _plan(
     by_name = False
     for parameter in parameters:
         if parameter.name not in places:
-            by_name = True  # what follows a default that stays can only be named
+            by_name = True  # After a skipped parameter, later ones must be passed by keyword.
         elif by_name or parameter.kind is inspect.Parameter.KEYWORD_ONLY:
             keyword[parameter.name] = places[parameter.name]
         else:

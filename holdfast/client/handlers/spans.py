@@ -18,10 +18,10 @@ from holdfast.headers import REDRIVE_COUNT, TRACEPARENT, TRACESTATE
 
 _NOTHING: AbstractContextManager[None] = nullcontext()
 
-#: Calls with a record that carries no context begin a trace, so many in each tenth of a second. To begin one
-#: costs as much as a short handler, also where it is not kept.
+#: At most this many calls without a trace context begin a trace in each tenth of a second. Beginning a trace
+#: costs as much as a short handler, even if it is not sampled.
 _ROOTS = 25
-#: Fewer begin one after a tenth of a second with more calls than this: time is short then.
+#: After more than ``_FLOOD`` such calls in a tenth of a second, the lower limit applies, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 200, 5
 _TENTH = 0.1
 #: A ``traceparent`` whose flags say that the trace is not sampled.
@@ -31,9 +31,9 @@ _UNSAMPLED = re.compile(rb"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([
 class Spans:
     """Traces and measures calls. Costs nothing if neither is set up by the time the runner starts.
 
-    The call with one record is a child of the span that published it, and so is each later attempt, also of a
-    redriven record. That of a batch has links to all that published its records. A record whose trace is not
-    sampled gets no span, and what its handler publishes is not sampled either.
+    A single record's span is a child of the span that published it, also for retries and redrives. A batch's
+    span has links to the spans that published its records. A record whose trace is not sampled gets no span,
+    and the records that its handler publishes are not sampled either.
 
     Args:
         links: calls with one record have a link as well, and begin a trace of their own.
@@ -71,7 +71,7 @@ class Spans:
 
     def _unsampled(self, traceparent: bytes, record: Record) -> trace.Span | None:
         """Return a span that passes on the context of an unsampled trace; None for any other trace."""
-        # With one trace in a hundred kept, nearly every record comes this way.
+        # This path is cached, because at a sampling rate of 1% nearly every record takes it.
         state = record.header(TRACESTATE)
         last = self._last
         if traceparent == last[0] and state == last[1]:
@@ -102,7 +102,7 @@ class Spans:
         record = job.record
         published = [context for each in job.batch if (context := each.record.trace_context()) is not None]
         parent = published[0] if published and not job.company and not self._links else None
-        # With that parent it is linked to the span, if any, within which the application runs its handlers.
+        # A child of the publish links to the span, if any, within which the application runs its handlers.
         linked = [get_current_span(each) for each in published] if parent is None else [get_current_span()]
         contexts = [span.get_span_context() for span in linked]
         attributes: dict[str, str | int] = {
@@ -157,7 +157,7 @@ class _Recorded(_Within):
     ) -> None:
         super().__exit__(kind, error, at)
         if error is not None:
-            # Not its message, which may quote the record.
+            # The error's message is left out, because it may quote the record.
             self._span.set_status(StatusCode.ERROR, type(error).__name__)
             self._span.set_attribute("error.type", type(error).__qualname__)
         self._span.end()

@@ -161,7 +161,7 @@ class Starter:
                     max_record_bytes=dead_letter_bytes(largest),
                 )
             except TopicExistsError:
-                return  # another process of these handlers was faster
+                return  # Another worker has created the topic meanwhile.
             logger.info("made the dead-letter topic %s of group %s", name, options.group)
 
     async def _source(self, topics: Sequence[str]) -> tuple[int, int] | None:
@@ -206,8 +206,8 @@ async def settling(transaction: Transaction, records: Sequence[Record]) -> Async
     """Run a handler's transaction, which must settle these records or fail the call.
 
     Raises:
-        FailedPreconditionError: the handler gave it up, or caught the error of its commit, and went on.
-        HoldfastError: of its commit.
+        FailedPreconditionError: the handler aborted the transaction or caught its error, and returned.
+        HoldfastError: the commit failed.
     """
     for record in records:
         transaction.consume(record)

@@ -21,7 +21,7 @@ class Delivery:
         self._member = member
         self.number = number
         self.sent_us = sent_us
-        #: Further records of a key wait for one of this delivery.
+        #: More records wait behind a key of this delivery.
         self.has_backlog = False
         #: The first offset of each key that was nacked or lost, by topic, partition and key.
         self.broken_at: dict[tuple[str, int, bytes | None], int] = {}

@@ -1,7 +1,6 @@
-"""From what a program publishes to a record's value: the way back of ``handlers.payloads``.
+"""Encodes a published object as a record's value, which ``payloads.py`` decodes.
 
-What a handler annotated with the value's type is called with equals what was published, or a warning says
-where it differs.
+A handler that is annotated with the object's type gets an equal object, or a warning names the difference.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ from holdfast.errors import InvalidArgumentError
 
 logger = logging.getLogger(__name__)
 
-#: What can be published: bytes and text; as JSON dicts, lists, dataclasses, msgspec and pydantic objects.
+#: A value is bytes or text, or a dict, list, dataclass, msgspec or pydantic object that is encoded as JSON.
 Value: TypeAlias = object
 
-#: Types whose encoders are kept at hand; programs that make classes as they go are not to fill the memory.
+#: The cache of encoders is bounded, so that a program that keeps creating classes does not fill the memory.
 _MAX_TYPES = 1_000
 #: pydantic writes this in place of a secret.
 _STARS = b'"**********"'
@@ -54,7 +53,7 @@ def to_values(values: Iterable[Value]) -> Sequence[bytes]:
     """Encode the values of many records; a list or tuple of bytes comes back as it is.
 
     Raises:
-        InvalidArgumentError: it is a single value, or one of them cannot be encoded.
+        InvalidArgumentError: ``values`` is a single value, or a value cannot be encoded.
     """
     if _is_one(values):
         raise InvalidArgumentError(
@@ -66,7 +65,7 @@ def to_values(values: Iterable[Value]) -> Sequence[bytes]:
 
 
 def _is_one(values: object) -> bool:
-    """Whether these are no values but one, even if it can be iterated over: models and named tuples can."""
+    """Tell whether an argument is a single value. Models and named tuples are, although they are iterable."""
     return (
         isinstance(values, bytes | bytearray | memoryview | str | Mapping)
         or not isinstance(values, Iterable)
@@ -101,21 +100,21 @@ def _reading_back(kind: Any) -> Callable[[Any], bytes]:
 
 @lru_cache(_MAX_TYPES)
 def _encoder(kind: Any) -> Callable[[Any], bytes]:
-    """The encoder that goes with the decoder of a handler that takes this type.
+    """Return the encoder that goes with the decoder of a handler that takes this type.
 
     Raises:
-        InvalidArgumentError: it is published by mistake.
+        InvalidArgumentError: the type is None or Record, which is probably a mistake.
     """
     if issubclass(kind, bytes | bytearray | memoryview):
         return bytes
-    if issubclass(kind, str) and not issubclass(kind, Enum):  # that of an Enum is decoded from JSON
+    if issubclass(kind, str) and not issubclass(kind, Enum):  # Handlers decode an Enum from JSON.
         return partial(to_key, field="value")
     if kind is NoneType:
         raise _refused("value is None: give b'' for an empty record, or b'null' for the null of JSON")
     if kind is Record:
         raise _refused("value is a whole Record: give its .value, and its .key as the key")
     if hasattr(kind, "model_dump_json"):
-        # Aliases: by these the model is validated.
+        # Aliases are written, because pydantic validates the model by them.
         return _without_nan(
             _warning_of_secrets(
                 lambda model: bytes(model.model_dump_json(by_alias=True), "utf-8"),
@@ -197,7 +196,7 @@ def _to_plain(value: object) -> object:
     from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
 
     found = TypeAdapter(kind).dump_python(value)
-    return None if type(found) is kind else found  # a URL, say, stays what it is
+    return None if type(found) is kind else found  # Pydantic leaves some types, such as URLs, unchanged.
 
 
 def _convert(value: object) -> object:
@@ -205,7 +204,7 @@ def _convert(value: object) -> object:
     kind: Any = type(value)
     if is_pydantic(kind):
         return msgspec.Raw(_reading_back(kind)(value))
-    # Subclasses, as numpy and pandas have them.
+    # NumPy and pandas have their own subclasses of the basic types.
     if isinstance(value, str):
         return str.__str__(value)
     if isinstance(value, Integral):

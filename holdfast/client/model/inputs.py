@@ -1,4 +1,4 @@
-"""Values, keys and headers as callers may write them."""
+"""Checks and converts the names, keys and headers that callers pass."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Key: TypeAlias = bytes | str | int | UUID
 HeaderValue: TypeAlias = Key
 HeadersInput: TypeAlias = Mapping[str, HeaderValue] | Sequence[tuple[str, HeaderValue]] | None
 
-#: Records a consumer may have in flight, as brokers see it.
+#: Brokers allow a consumer at most this many records in flight.
 MAX_IN_FLIGHT = 10_000_000
 
 #: The largest numbers of their kinds on the wire.
@@ -54,10 +54,7 @@ def not_a_topic(given: object) -> InvalidArgumentError:
 
 
 def check_count(value: object, field: str, most: int) -> None:
-    """
-    Raises:
-        InvalidArgumentError: it is no whole number from 1 to ``most``.
-    """
+    """Raise ``InvalidArgumentError`` unless the value is a whole number from 1 to ``most``."""
     if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= most:
         raise InvalidArgumentError(
             f"{field} must be a whole number from 1 to {most}, not {value!r}", metadata={"field": field}
@@ -65,11 +62,7 @@ def check_count(value: object, field: str, most: int) -> None:
 
 
 def to_whole(value: object, field: str, most: int = U32) -> int:
-    """A number as the wire has room for it.
-
-    Raises:
-        InvalidArgumentError: it is no whole number from 0 to ``most``.
-    """
+    """Return a whole number from 0 to ``most``, or raise ``InvalidArgumentError`` for any other value."""
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
         raise InvalidArgumentError(
             f"{field} must be a whole number, 0 or more, not {value!r}", metadata={"field": field}
@@ -80,10 +73,7 @@ def to_whole(value: object, field: str, most: int = U32) -> int:
 
 
 def check_least(limit: int) -> None:
-    """
-    Raises:
-        InvalidArgumentError: records up to this ``limit`` are none, and would be waited for without end.
-    """
+    """Raise ``InvalidArgumentError`` for a limit below 1, with which a read would wait forever."""
     if limit < 1:
         raise InvalidArgumentError(f"limit must be at least 1, not {limit!r}", metadata={"field": "limit"})
 
@@ -124,14 +114,13 @@ def to_idempotency_key(key: Key) -> bytes:
 
 
 def to_headers(headers: HeadersInput, extra: Headers | None = None) -> Headers | None:
-    """Headers as pairs; those of ``extra`` are added unless the caller gave the name.
+    """Return headers as pairs, and add those of ``extra`` whose names the caller did not use.
 
-    The marks of a redriven record are left out. They are about that record, and a handler that passes its
-    headers on makes another: marked, it would be passed over by all groups but the one of the redrive. The
-    header of a route is left out too, because the new record is no copy.
+    The marks of a redrive are removed. If a handler passed them on to a new record, all groups except the
+    redrive's would skip that record. A route's header is removed too, because the new record is no copy.
 
     Raises:
-        InvalidArgumentError: not names and values.
+        InvalidArgumentError: the headers are not pairs of names and values.
     """
     if not headers:
         return extra
@@ -171,7 +160,7 @@ def to_condition(where: str | Condition) -> Condition:
 
 
 def to_condition_text(where: str | Condition | None) -> str:
-    """Return the text of a checked condition; empty: there is none."""
+    """Return the text of a checked condition, or an empty string if there is none."""
     return "" if where is None or where == "" else to_condition(where).text
 
 

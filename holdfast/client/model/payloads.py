@@ -1,8 +1,7 @@
 """Decodes a record's value into the type that a handler takes.
 
-JSON, decoded by msgspec into structs, dataclasses, typed dictionaries and what
-they hold; by pydantic where a type is pydantic's. ``bytes`` and ``str`` pass
-as they are.
+msgspec decodes JSON into structs, dataclasses and typed dictionaries, and pydantic decodes its own types.
+``bytes`` and ``str`` are not parsed.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ from holdfast.errors import InvalidArgumentError
 
 logger = logging.getLogger(__name__)
 
-#: Raises PayloadError when the bytes are not what they should be.
+#: A decoder raises PayloadError if the bytes do not fit its type.
 Decoder: TypeAlias = Callable[[bytes], Any]
 
-#: Characters of an error that are told.
+#: A decoding error's message is cut to this many characters.
 _TOLD = 180
-#: Errors of pydantic's that are told.
+#: The message lists at most this many of pydantic's errors.
 _TOLD_ERRORS = 3
 #: A type of only these parts declares no number, so it has no reason to refuse NaN.
 _UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
@@ -196,7 +195,7 @@ def _pydantic_decoder(kind: Any) -> Decoder:
         try:
             return validate(value)
         except ValidationError as error:
-            # Its own text quotes the value, which is nobody's business.
+            # Pydantic's own message quotes the value, which may be confidential.
             told = [
                 f"{'.'.join(map(str, each['loc'])) or 'value'}: {each['msg']}"
                 for each in error.errors(include_url=False, include_context=False, include_input=False)

@@ -1,4 +1,4 @@
-"""Times as users write them, and as the wire has them."""
+"""Converts times and durations between the forms that users write and those on the wire."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def to_ms(duration: Milliseconds, field: str = "duration") -> int:
 
 
 def from_us(time_us: int) -> datetime:
-    """The UTC datetime of microseconds since the Unix epoch."""
+    """Return the UTC datetime of microseconds since the Unix epoch."""
     return _EPOCH + timedelta(microseconds=time_us)
 
 

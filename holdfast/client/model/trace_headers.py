@@ -1,4 +1,4 @@
-"""W3C trace context in record headers.
+"""Writes and reads W3C trace context in record headers.
 
 https://www.w3.org/TR/trace-context/: ``traceparent`` and, when there is one,
 ``tracestate``.
@@ -16,17 +16,17 @@ if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import SpanContext
 
-#: Headers of the active span, or None when there is none.
+#: Returns the headers of the active span, or None if there is none.
 Inject = Callable[[], Headers | None]
 
 
 def no_context() -> Headers | None:
-    """Trace context switched off."""
+    """Return no headers, because trace context is switched off."""
     return None
 
 
 def make_inject(enabled: bool, *, unsampled: bool = True) -> Inject:
-    """Make what a producer calls per record; it costs about 0.2 microseconds without a span.
+    """Make the function that gives each record its trace headers. Without a span it takes about 0.2 us.
 
     Args:
         unsampled: see ``ClientOptions.propagate_unsampled``.
@@ -49,7 +49,7 @@ def make_inject(enabled: bool, *, unsampled: bool = True) -> Inject:
 
 def headers_of(context: SpanContext) -> Headers:
     """Write a span's context as headers."""
-    # As bytes: formatted as text and then encoded, it would take three times as long.
+    # Formatting bytes directly is three times faster than formatting text and encoding it.
     parent = b"00-%032x-%016x-%02x" % (context.trace_id, context.span_id, context.trace_flags)
     if not context.trace_state:
         return ((TRACEPARENT, parent),)
@@ -57,7 +57,7 @@ def headers_of(context: SpanContext) -> Headers:
 
 
 def extract(headers: Headers) -> Context | None:
-    """The OpenTelemetry context carried by headers; None when they carry none."""
+    """Return the OpenTelemetry context carried by headers; None when they carry none."""
     carrier = {
         name: value.decode("ascii", "replace") for name, value in headers if name in (TRACEPARENT, TRACESTATE)
     }

@@ -1,4 +1,4 @@
-"""Metrics of a client, named by OpenTelemetry's conventions for messaging.
+"""Defines the metrics of a client, named by OpenTelemetry's conventions for messaging.
 
 Publishes are measured by batch and counters are read when they are exported, so that a record costs next to
 nothing. Calls of handlers are measured one by one: that is some microseconds each.
@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from opentelemetry.metrics import CallbackOptions, Meter, MeterProvider, Observation
 
-#: Those that the conventions advise.
+#: OpenTelemetry's conventions recommend these bucket boundaries.
 _SECONDS = [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
 
 _Attributes = dict[str, str | int]
-#: Series of one counter; what comes beyond is counted together, as by the SDK.
+#: A counter has at most this many series. Further ones share an overflow series, as in the SDK.
 _MOST = 2_000
 _OTHERS: frozenset[tuple[str, str | int]] = frozenset({("otel.metric.overflow", True)})
 
 
 class _Counter:
-    """Counts by itself, and tells when it is asked: one count of the SDK's takes as long as a publish."""
+    """Counts locally and reports at each export, because one increment in the SDK costs a whole publish."""
 
     def __init__(self, meter: Meter, name: str, description: str, unit: str = "{message}") -> None:
         self._counts: dict[frozenset[tuple[str, str | int]], int] = {}
@@ -44,7 +44,7 @@ class _Counter:
 
 
 class ClientMetrics:
-    """The instruments of a client."""
+    """Holds the instruments of a client."""
 
     def __init__(self, meter: Meter) -> None:
         self._operations = meter.create_histogram(
@@ -157,7 +157,7 @@ class ClientMetrics:
         self._processed.record(seconds, about)
 
 
-#: Of all clients of this process.
+#: All clients of this process share these instruments.
 _made: tuple[MeterProvider, ClientMetrics] | None = None
 
 
@@ -167,7 +167,7 @@ def client_metrics() -> ClientMetrics | None:
 
     global _made  # noqa: PLW0603  (counters are asked for as long as the provider lives)
     provider = metrics.get_meter_provider()
-    # The one that stands in until a program sets its own is not public.
+    # OpenTelemetry's placeholder provider has no public class, so it is recognised by name.
     if isinstance(provider, metrics.NoOpMeterProvider) or type(provider).__name__ == "_ProxyMeterProvider":
         return None
     if _made is None or _made[0] is not provider:
@@ -186,7 +186,7 @@ def _about(operation: str, topic: str, server: str) -> _Attributes:
 
 
 def server_attributes(address: str) -> _Attributes:
-    """Return what the conventions say of a broker at host:port."""
+    """Return OpenTelemetry's server attributes for a broker at host:port."""
     host, _, port = address.rpartition(":")
     if not port.isdecimal():
         return {"server.address": address}

@@ -1,4 +1,4 @@
-"""A span for each publish of a traced program; its context travels with the record."""
+"""Makes a span for each publish of a traced program; its context travels with the record."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import Span, Tracer
 
-#: Publishes outside any span that begin a trace, in each tenth of a second. A span costs as much as ten
-#: publishes: of a flood some are traced.
+#: At most this many publishes outside a span begin a trace in each tenth of a second, because a span costs as
+#: much as ten publishes.
 _ROOTS = 100
-#: Fewer begin one after a tenth of a second with more publishes than this: time is short then.
+#: After more than ``_FLOOD`` such publishes in a tenth of a second, the lower limit applies, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
 
 
 class PublishSpans:
-    """Makes the spans of one producer, if its program has set up tracing by then.
+    """Makes one producer's spans, if the program set up tracing before the producer was created.
 
-    Within a span that is not sampled there is none: the record carries that span's context, so that all that
-    comes of it is not sampled either, and is found by the trace's id. Records that are published together
-    outside a span carry a context only if it is sampled: it would cost as much as they do.
+    A publish within an unsampled span gets no span. Its record carries the unsampled context, so that later
+    work is unsampled too and keeps the trace's id. Records that are published together outside a span carry a
+    context only if it is sampled, because the header would cost as much as the records.
 
     Args:
-        unsampled: False: no record carries a context that is not sampled.
+        unsampled: if false, no record carries a context that is not sampled.
 
     Attributes:
-        started: the span that the last call of ``begin`` made, which is to be ended; None: there is none.
+        started: the span that the last call of ``begin`` made, if any. The caller must end it.
         server: address of the broker that records are sent to; empty: not known.
     """
 
@@ -47,8 +47,8 @@ class PublishSpans:
         self._tracer = _tracer() if enabled else None
         self._roots = _ROOTS
         self._outside = 0
-        #: The context of the last publish, and what follows for all within it: the headers that records
-        #: carry where the span is not sampled, and whether there is a span.
+        #: These fields cache the last publish's context, its records' headers if its span is not sampled, and
+        #: whether it has a span.
         self._context: Context | None = None
         self._headers: Headers | None = None
         self._within: bool = False
@@ -85,7 +85,7 @@ class PublishSpans:
         return self._start(self._tracer, topic, records)
 
     def _enter(self, context: Context) -> None:
-        """Look at the span that publishes are within now: each time, it would cost a third of a publish."""
+        """Cache the facts about a context's span, because looking them up costs a third of a publish."""
         span = self._span_of(context).get_span_context()
         self._context = context
         self._within = span.is_valid
@@ -120,7 +120,7 @@ class PublishSpans:
             _end(span, error)
 
     def end_with(self, future: asyncio.Future[Ack] | None) -> None:
-        """End the span that was begun with the acknowledgement; None: nobody waits for one."""
+        """End the started span when ``future`` resolves, or at once if there is no future."""
         span, self.started = self.started, None
         if span is not None and future is not None:
             future.add_done_callback(partial(self._acknowledged, span))
@@ -131,7 +131,7 @@ class PublishSpans:
         if future.cancelled():
             _end(span, asyncio.CancelledError())
             return
-        # Not ``exception()``: asyncio would take the error for seen, and not report one that nobody awaits.
+        # Calling ``exception()`` would keep asyncio from reporting an error that no task awaits.
         error: BaseException | None = getattr(future, "_exception", None)
         if error is None:
             place = _place(future.result())
@@ -140,7 +140,7 @@ class PublishSpans:
 
 
 class TransactionSpans:
-    """The spans of the records that one transaction publishes; they end with it."""
+    """Holds the spans of a transaction's records until the transaction ends."""
 
     def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:
         self._spans = PublishSpans(enabled=enabled, unsampled=unsampled)
@@ -158,7 +158,7 @@ class TransactionSpans:
         return headers
 
     def committed(self, acks: Sequence[Ack]) -> None:
-        """End them with the places of all records."""
+        """End the spans, and note each record's partition and offset."""
         for number, span in self._begun.items():
             if number >= 0:
                 span.set_attributes(_place(acks[number]))
@@ -166,13 +166,13 @@ class TransactionSpans:
         self._begun.clear()
 
     def failed(self, error: BaseException) -> None:
-        """End them with what the commit failed with."""
+        """End the spans with the commit's error."""
         for span in self._begun.values():
             _end(span, error)
         self._begun.clear()
 
     def given_up(self) -> None:
-        """End them: nothing was published."""
+        """End the spans, and mark them as not committed."""
         for span in self._begun.values():
             span.set_attribute("messaging.holdfast.committed", False)
             span.end()
@@ -181,7 +181,7 @@ class TransactionSpans:
 
 @contextmanager
 def ending(span: Span) -> Iterator[None]:
-    """End a span with what is done within."""
+    """End a span after the block, with the block's error if it raises one."""
     try:
         yield
     except BaseException as error:
@@ -195,7 +195,7 @@ def _place(ack: Ack) -> dict[str, str | int]:
 
 
 def _tracer() -> Tracer | None:
-    """Give the program's tracer; None: it has set up no tracing."""
+    """Return the program's tracer, or None if tracing is not set up."""
     from opentelemetry import trace  # noqa: PLC0415  (only when wanted)
 
     provider = trace.get_tracer_provider()

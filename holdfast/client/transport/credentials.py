@@ -1,4 +1,4 @@
-"""What a client shows to brokers, and which of them it trusts: files that may be renewed while it runs."""
+"""Loads a client's certificates and token from files, which may be renewed while the client runs."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ RENEWAL_SECONDS = 60.0
 
 
 class Credentials:
-    """The certificates and the token of one client, as its files have them now.
+    """Holds the certificates and the token of one client, as its files have them now.
 
     Attributes:
-        channel: for new channels; None: plain text. Another object means that the certificates were renewed.
-        call_options: what each call is given beside its request.
-        version: goes up when any of it changes.
+        channel: the credentials for new channels, or None for plain text. A renewal replaces the object.
+        call_options: the additional keyword arguments of each gRPC call.
+        version: goes up when a certificate, the key or the token changes.
         accepted: a broker has answered this client. Until then, expired credentials are an error at once.
 
     Raises:
@@ -41,7 +41,7 @@ class Credentials:
         self.key = _path(options.key)
         self._token_file = _path(options.token_file)
         self._token = options.token
-        #: Made by the program itself: nothing is known of them.
+        #: The program passed its own gRPC credentials, which the client cannot inspect.
         self.foreign = options.credentials is not None
         self.channel = options.credentials
         self.call_options: dict[str, Any] = {}
@@ -58,16 +58,16 @@ class Credentials:
 
     @property
     def follows_files(self) -> bool:
-        """Whether there is anything that can be renewed."""
+        """Tell whether any credential comes from a file that can be renewed."""
         return any(stamp is not None for stamp in self._stamps)
 
     @property
     def has_token(self) -> bool:
-        """Whether callers are told by a token."""
+        """Tell whether the client authenticates with a token."""
         return self._contents.token is not None
 
     def renew(self) -> None:
-        """Take what has changed in the files. Whatever cannot be used is left, and tried again next time."""
+        """Reload changed files. If they are unusable, keep the old contents and try again next time."""
         stamps = self._look()
         if stamps == self._stamps:
             return
@@ -108,10 +108,7 @@ class Credentials:
             self.call_options = {"metadata": (("authorization", f"Bearer {contents.token}"),)}
 
     def _read(self) -> Contents:
-        """
-        Raises:
-            ConfigurationError: a file cannot be used.
-        """
+        """Read the files, or raise ``ConfigurationError`` if one is unusable."""
         contents = read_credentials(
             self.ca, self.cert, self.key, None if self._read_pipe else self._token_file
         )
@@ -121,11 +118,11 @@ class Credentials:
 
     @property
     def _read_pipe(self) -> bool:
-        """Whether the token came from a pipe, such as the shell's ``<(...)``, which can be read once."""
+        """Tell whether the token came from a pipe, such as the shell's ``<(...)``, which can be read once."""
         return self._contents.token is not None and self._stamps[3] is None
 
     def _look(self) -> tuple[object, ...]:
-        """When each file was changed; None: it is none that can be read again."""
+        """Return a stamp of each file's version, or None if the file is not set or cannot be read again."""
         return tuple([_stamp(path) for path in (self.ca, self.cert, self.key, self._token_file)])
 
 

@@ -15,12 +15,12 @@ async def cancel(tasks: Sequence[asyncio.Task[Any]]) -> None:
 
 
 async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
-    """Wait for cancelled tasks, whatever became of them."""
+    """Wait until cancelled tasks have ended, and ignore their results."""
     await asyncio.gather(*tasks, return_exceptions=True)
     for task in tasks:
         try:
             task.result()
         except BaseException as error:  # noqa: BLE001  (it was told by another way, or is of no interest)
-            # It would keep the frames it passed, and gRPC's calls with them, until the garbage collector
-            # runs: gRPC would live on after its last client, and a fork of this process would inherit it.
+            # The traceback would keep gRPC's calls alive until the next garbage collection. gRPC would then
+            # outlive its last client, and a fork of this process would inherit it.
             error.__traceback__ = None
