@@ -18,6 +18,7 @@ LOGGERS = {
     "holdfast.client.credentials": "holdfast.client.transport.credentials",
     "holdfast.client.forking": "holdfast.client.process.forking",
     "holdfast.client.group_stream": "holdfast.client.consuming.group_stream",
+    "holdfast.client.handlers.combining": "holdfast.client.handlers.shared_member",
     "holdfast.client.idempotent": "holdfast.client.publishing.idempotent",
     "holdfast.client.member_stream": "holdfast.client.consuming.member_stream",
     "holdfast.client.membership": "holdfast.client.consuming.membership",

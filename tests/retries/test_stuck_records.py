@@ -59,7 +59,7 @@ async def test_a_waiting_record_is_retried_and_then_frees_its_key(test, bus, ord
     (waiting,) = await bus.retries("g")
     outer, inner, message = waiting.traceback.splitlines()
     assert outer.endswith(" in handle")
-    assert inner == f"testing/test_stuck_records.py:{charge.__code__.co_firstlineno + 1} in charge"
+    assert inner == f"retries/test_stuck_records.py:{charge.__code__.co_firstlineno + 1} in charge"
     assert (waiting.attempts, message[-10:]) == (2, "at the end")
     await getattr(bus, f"{action}_record")("g", waiting)
     await test.settle()

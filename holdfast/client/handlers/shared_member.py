@@ -14,7 +14,7 @@ from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.errors import GroupConflictError
 from holdfast.settings.groups import GROUP_SETTINGS
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("holdfast.client.handlers.combining")
 
 #: Brokers would refuse one of two members that differ in these options.
 _EQUAL = ("semantics", "ordering", "where")
