@@ -1,4 +1,4 @@
-"""Who replicates the log, and by which rules: the content of configuration entries.
+"""Defines the configuration entry, which names the log's members and its feature level.
 
 A configuration is complete: an entry replaces the one before it. Members and addresses count from the
 moment the entry is in a broker's log, committed or not; the feature level counts for the entries behind it
@@ -30,7 +30,7 @@ MAX_PARENTS = 8
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One broker of a cluster.
+    """Describes one broker of a cluster.
 
     Attributes:
         directory: the name of its data directory. If this is empty, any directory counts as new.
@@ -88,7 +88,7 @@ class Parent:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Members sorted by id, and the feature level.
+    """Holds the members, sorted by id, and the feature level.
 
     Attributes:
         history: names the history of the log: an index means nothing in another one.
@@ -147,8 +147,8 @@ class Configuration:
     def stands_by(self, learner: Member) -> bool:
         """Tell whether a learner serves readers without a vote.
 
-        A standby does, and goes on when its site takes over: during the switch, and afterwards if the site
-        has an even number of brokers and this one is left over.
+        Every standby does. It continues to do so while its site takes over, and afterwards if the site has an
+        even number of brokers and this one gets no vote.
         """
         site = self.active_site
         if learner.site != site or self.is_switching:

@@ -39,7 +39,7 @@ _PATTERN = re.compile(rf"[A-Za-z0-9._*?-]{{1,{MAX_NAME}}}")
 
 
 class Semantics(IntEnum):
-    """When a record is settled; the numbers of bus.proto."""
+    """Says when a record is settled. The numbers are those of bus.proto."""
 
     AT_LEAST_ONCE = bus_pb2.SEMANTICS_AT_LEAST_ONCE
     AT_MOST_ONCE = bus_pb2.SEMANTICS_AT_MOST_ONCE
@@ -47,7 +47,7 @@ class Semantics(IntEnum):
 
 
 class Ordering(IntEnum):
-    """What is handled in order, one at a time; the numbers of bus.proto."""
+    """Says which records are handled in order, one at a time. The numbers are those of bus.proto."""
 
     PARTITION = bus_pb2.ORDERING_PARTITION
     KEY = bus_pb2.ORDERING_KEY
@@ -59,14 +59,14 @@ def _default(name: str) -> int:
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True):
-    """A group's definition, complete and checked. Times in milliseconds but for ``start_us``."""
+    """Holds a group's complete, checked definition. Times are in milliseconds, except for ``start_us``."""
 
     topics: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()  # what the patterns leave out
     semantics: Semantics = Semantics.AT_LEAST_ONCE
     ordering: Ordering = Ordering.PARTITION
-    max_attempts: int = 0  # 0: no end
+    max_attempts: int = 0  # With 0, a record is retried forever.
     initial_ms: int = _default("retry.initial")
     max_ms: int = _default("retry.maximum")
     multiplier_milli: int = _default("retry.multiplier")
@@ -74,12 +74,12 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     ack_timeout_ms: int = _default("ack_timeout")
     dead_letter_topic: str = ""
     start_latest: bool = False
-    start_us: int | None = None  # a time; None: earliest, or latest
+    start_us: int | None = None  # With None, the group does not start at a time.
     start_cut: tuple[bytes, int] | None = None  # history and log index
     max_unacked: int = DEFAULT_UNACKED
     max_retrying: int = _default("max_retrying")
     max_lease_ms: int = 0  # 0: no bound
-    fair_by: str = ""  # empty: records are handed out as they come
+    fair_by: str = ""  # If this is empty, the group has no tenants.
     tenant_rate: int = 0  # records in ``tenant_rate_seconds``; 0: no limit
     tenant_rate_seconds: int = 1
     tenant_concurrency: int = 0  # 0: no limit

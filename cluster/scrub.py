@@ -1,9 +1,9 @@
-"""A slow, endless pass over everything stored: damage is found while another replica still has the row.
+"""Reads all stored rows slowly and endlessly, to find damage while another replica still has the row.
 
-No thread and no timer of its own: whoever drives it calls ``step`` when it says that one is due. A step is
-one short read transaction of a bounded number of bytes. At 4 MiB/s, what brokers do unless told otherwise, it
-takes 0.1 to 0.6 % of a core, in steps of less than 2 ms. Log entries that are missing and keys out of order
-are damage, too.
+The scrub has no thread or timer, so its driver calls ``step`` at the time that the last step returned. A step
+is one short read transaction of a bounded number of bytes. At 4 MiB/s, what brokers do unless told otherwise,
+it takes 0.1 to 0.6 % of a core, in steps of less than 2 ms. Log entries that are missing and keys out of
+order are damage, too.
 """
 
 from __future__ import annotations

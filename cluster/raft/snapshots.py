@@ -1,4 +1,4 @@
-"""Whole-state transfer to a follower that the log no longer reaches (3, 4, 5, 17, 18, 19).
+"""Sends the whole state to a follower that the log no longer reaches (faults 3, 4, 5, 17, 18, 19).
 
 The leader reads the state from one read transaction and sends it in chunks,
 each with the snapshot's id, its offset and a CRC, within a window of bytes that
@@ -51,7 +51,7 @@ class Backlog(NamedTuple):
 
 
 class _Sending:
-    """One snapshot on its way to one follower."""
+    """Tracks one outgoing snapshot for one follower."""
 
     def __init__(
         self, store: Store, follower: Follower, snapshot_id: int, now: float, chunk_bytes: int
@@ -124,7 +124,7 @@ def _cut(pieces: Iterator[bytes], size: int) -> Iterator[bytes]:
 
 
 class _Receiving:
-    """One snapshot on its way in."""
+    """Tracks one incoming snapshot."""
 
     def __init__(self, store: Store, leader: str, chunk: peer_pb2.SnapshotChunk) -> None:
         self.leader = leader
@@ -150,7 +150,7 @@ class Replication(Protocol):
 
 
 class Snapshots:
-    """Sending to several followers, receiving from one leader."""
+    """Sends snapshots to followers, and receives one from the leader."""
 
     def __init__(
         self, core: RaftState, rejoin: Rejoin, hand_over: HandOver, repair: Repair, replication: Replication

@@ -43,7 +43,7 @@ def indexed_start(
     For a time, this is the start of a batch, because the state machine must not decode stored records.
 
     Args:
-        late: the group met the topic after its beginning: it reads it from the first record.
+        late: the group found the topic after it had started, and so reads it from the first record.
     """
     state = partitions.read_state(reader, topic.id, partition)
     if state is None:

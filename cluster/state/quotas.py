@@ -1,4 +1,4 @@
-"""ChangeQuotaOp, and quotas as services read them."""
+"""Applies ChangeQuotaOp, and reads the quotas for services."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ReshapeOp: who is a member of a group, who owns what, and where partitions begin."""
+"""Applies ReshapeOp, which sets a group's members, its partitions' owners and their first positions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
     generation as its fence, even if its owner stays the same. Other partitions keep their fences.
 
     Raises:
-        StaleGroupError: it was worked out from another generation.
+        StaleGroupError: the operation was computed from another generation.
         HoldfastError: refused; nothing was written in either case.
     """
     w, name = context.w, op.group if replay_of(op.group) else check_group_name(op.group)

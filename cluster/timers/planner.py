@@ -32,7 +32,7 @@ class Step:
     """Holds one operation for one topic, and the events to emit once it is committed.
 
     Attributes:
-        topic: None: it was deleted, and the operation drops its delayed records.
+        topic: None if the topic was deleted. The operation then drops its delayed records.
         problem: why a schedule of the topic cannot fire; empty: all can.
     """
 

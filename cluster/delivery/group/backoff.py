@@ -9,7 +9,7 @@ class Backoff:
     """Times the pause after a failed operation, which doubles with each further failure.
 
     Attributes:
-        until: when it is over; None: there is none.
+        until: the end of the pause, or None if there is no pause.
     """
 
     def __init__(self) -> None:

@@ -43,12 +43,12 @@ class DeadLettering:
         self._settling = settling
         self._progress = progress
         self._notifications = notifications
-        self._waiting: dict[GroupPartition, None] = {}  # partitions with ``no_room``
+        self._waiting: dict[GroupPartition, None] = {}  # These partitions have ``no_room`` set.
 
     def make(self, reader: Reader, charge: Charge, now: float) -> DeadLetter | None:
-        """Make the dead letter of a charged record; None: it is to be retried, parked or skipped, or is gone.
+        """Make a charged record's dead letter; return None if it is retried, parked, skipped or gone.
 
-        The state machine refuses an operation that decides this otherwise than it does.
+        The state machine applies the same rule, and refuses an operation that disagrees with it.
         """
         state, letters = self._state, self._state.context.letters
         partition, definition = state.partitions.get(charge.key), state.definition

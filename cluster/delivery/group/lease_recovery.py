@@ -1,10 +1,9 @@
 """Decides what happens to a stream's records when it ends, falls silent, or is replaced.
 
-Charged are the records its handlers may have begun, as many as it has handlers: one of them may be what
-it died of. All others go out again as if nothing had been. Of a member that comes back nothing is charged:
-one that is not static draws its id anew with every process, so it lives, and so does one that says
-what it works on. Only a static member that comes back without records may be a new process, whose
-predecessor died.
+The records that the member's handlers may have begun are charged, one per handler, because one of them may
+have crashed the member. All other records are delivered again without a charge. A returning member is not
+charged if it is evidently the same process: it claims records, or it is not static and so gets a new id in
+each process. Only a static member that returns without records may have crashed.
 """
 
 from __future__ import annotations
@@ -37,8 +36,8 @@ def give_up(
 
     Args:
         charge: whether to charge the records that its handlers may have begun.
-        now: leases that were extended beyond this time stay; None: all end.
-        through: only leases up to this one; None: all.
+        now: leases that were extended beyond this time stay. With None, extensions are ignored.
+        through: the highest lease number to end, or None for all leases.
     """
     if not holder.in_flight:
         return

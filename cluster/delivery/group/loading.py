@@ -44,7 +44,7 @@ class Loading:
         since: when this leader began: members that it finds in the rows are away since then.
 
     Attributes:
-        wanted_at: rows are to be read once this log index is visible; None: they need not be.
+        wanted_at: the log index that a pending reload waits for, or None if no reload is pending.
     """
 
     def __init__(
@@ -159,7 +159,7 @@ class Loading:
         return self.state.unstored is not None and self.state.context.level() > FIRST
 
     def _rebuild_reason(self, rows: GroupRows | None) -> str:
-        """Return the change for which the group has to be rebuilt; empty: there is none."""
+        """Return the change for which the group has to be rebuilt, or an empty string."""
         state = self.state
         if self._can_be_stored:
             return "is stored from now on, because the feature level has risen"
@@ -188,7 +188,7 @@ class Loading:
     def take_group(self, rows: GroupRows, now: float) -> None:
         """Load the definition and the members from the rows."""
         state = self.state
-        if rows.generation >= state.generation:  # or else what was opened last may not be in them yet
+        if rows.generation >= state.generation:  # Older rows may lack the partitions that were opened last.
             # Positions are deleted with their topic or group; a new one of the same name starts afresh.
             for key in [key for key in state.partitions.by_key if key not in rows.flows]:
                 state.remove(key)
@@ -309,7 +309,8 @@ class Loading:
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
         if self.state.owned:
-            # Only owned partitions get a new slot: by key, a key waits for the ack under the old one.
+            # Only owned partitions get a new slot. With ordering by key, a key awaits an ack for the old
+            # slot.
             self.state.give(partition, row.owner)
         else:
             for session in self.state.sessions_of(partition):

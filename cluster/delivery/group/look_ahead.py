@@ -1,7 +1,7 @@
 """Finds tenants far behind the backlog of another while all members are busy.
 
-Members that ask for records read on as far as they need. When none asks, the leader reads on by itself, in
-steps that all its groups take in turn. So they take it at most a fifth of its time, however many there are.
+A member's fetch reads as far as it needs. If no member fetches, the leader reads ahead in steps. All groups
+take turns, so these steps use at most a fifth of the leader's time, however many groups there are.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from holdfast.storage.port import Reader
 #: Records read in one step, some 2 us each, and the pause between two steps of any groups, in seconds.
 STEP = 1_024
 PAUSE = 0.010
-#: After a damaged batch a group reads on only when members ask: then it is repaired.
+#: Reading ahead pauses this long after a damaged batch. A member's fetch gets the batch repaired.
 _AFTER_DAMAGE = 1.0
 #: A partition whose next chunk is not cached counts as so many records. The miss begins a prefetch.
 _MISS_COST = 64
@@ -54,7 +54,7 @@ class LookAhead:
             return
         self._at = None
         if self._state.gathering or not self._state.definition.fair_by:
-            return  # nothing may be read past what members that come back still work on
+            return  # The cursor must not pass records that returning members may still claim.
         left = STEP
         try:
             with self._state.context.read() as reader:

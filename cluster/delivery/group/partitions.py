@@ -22,12 +22,12 @@ class GroupPartition:
     """Holds a group's state of one partition.
 
     Attributes:
-        owner: member id; empty: nobody, or the group's partitions have no owners.
-        slot: its number; another one under each owner, and never given out twice. Without owners it stays.
-        kept: its owner wants to clean up before a handover, and has not released it.
-        owed: at most once: deliveries with records of it that are settled for its owner, and not sent yet.
-        settlers: streams that settled something here, and up to where: floors are told them until then.
-        no_room: the record whose dead letter waits for room on the disks; None: none does.
+        owner: the owner's member id, or an empty string if there is no owner.
+        slot: the number by which members name the partition. Each new owner gets a number never used before.
+        kept: the owner wants to clean up before a handover, and has not released the partition.
+        owed: the number of at-most-once deliveries that are settled for the owner, and not sent yet.
+        settlers: each stream that settled records here, and the offset up to which it is told new floors.
+        no_room: the offset of the record whose dead letter waits for disk space, if any.
         failed_with: the name of the member with which each record failed last, by offset.
     """
 
@@ -75,10 +75,10 @@ class GroupPartitions:
     """Indexes the partitions of a group by key, slot and name.
 
     Attributes:
-        busy: those of which there may be something to hand out. Whoever is asked for records looks at no
-            others: of a thousand partitions and members most are idle, and all are asked at every append.
-            With 1,000 of both that takes 10 ms of the leader's time instead of 1 s.
-        limits: of each tenant of the group.
+        busy: the partitions that may have records to deliver. Fetches skip all others, because most
+            partitions are idle. With 1,000 partitions and 1,000 members, an append then costs the leader 10
+            ms instead of 1 s.
+        limits: the limits of the group's tenants.
     """
 
     def __init__(self) -> None:
@@ -107,7 +107,7 @@ class GroupPartitions:
         return 0 < slot <= self._last_slot
 
     def stir(self, partition: GroupPartition | None = None) -> None:
-        """Mark a partition, or (None) all, as busy: it may have records to deliver."""
+        """Mark a partition as busy, because it may have records to deliver. None means all partitions."""
         if partition is None:
             self.busy.update(self.by_key)
         elif self.by_key.get(partition.key) is partition:

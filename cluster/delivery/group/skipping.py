@@ -290,7 +290,7 @@ class Skipping:
 
     def _report(self, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
         name, replay = self._state.name, self._state.replay
-        if replay is not None:  # Its expected end goes by all records of the window.
+        if replay is not None:  # A replay's estimated end counts skipped records too.
             self._state.throughput.note(len(verdicts) - verdicts.count(Verdict.DELIVER), now)
         if Verdict.REDRIVEN in verdicts:
             offsets = tuple(at for at, verdict in enumerate(verdicts, first) if verdict == Verdict.REDRIVEN)

@@ -14,7 +14,7 @@ class Throughput:
     def __init__(self) -> None:
         self._since: float | None = None
         self._records = 0
-        self._before = (0.0, 0)  # seconds and records of the span before
+        self._before = (0.0, 0)  # The previous window had these seconds and records.
 
     def note(self, records: int, now: float) -> None:
         """Count records that members have settled."""
@@ -22,13 +22,13 @@ class Throughput:
             self._since = now
         elif now - self._since >= _SPAN:
             passed = now - self._since
-            # After a pause it is counted anew: an idle hour says nothing of how fast they are.
+            # The count restarts after a pause, because idle time says nothing about the members' speed.
             self._before = (passed, self._records) if passed < 2 * _SPAN else (0.0, 0)
             self._since, self._records = now, 0
         self._records += records
 
     def per_second(self, now: float) -> float:
-        """Return the records settled per second; 0.0: there is too little recent data."""
+        """Return the records settled per second, or 0.0 if there is too little recent data."""
         if self._since is None or now - self._since >= 2 * _SPAN:
             return 0.0
         seconds, records = self._before

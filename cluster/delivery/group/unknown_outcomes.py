@@ -16,7 +16,7 @@ class UnknownOutcomes:
         self._count = 0
         #: Operations up to this number are decided.
         self._decided = 0
-        #: How many the fence in flight will decide; 0: there is none.
+        #: The fence in flight will decide the operations up to this number. It is 0 without a fence.
         self._fencing = 0
         self._kinds: dict[Kind, int] = {}
 
@@ -24,7 +24,7 @@ class UnknownOutcomes:
         """Record an operation of unknown outcome, and return its number.
 
         Args:
-            kind: of one that holds up the group until it is decided; None: it does not.
+            kind: the operation's kind if it blocks the group until it is decided, or else None.
         """
         self._count += 1
         if kind is not None:

@@ -49,9 +49,9 @@ class GroupRows(msgspec.Struct):
     """Holds a group's stored state.
 
     Attributes:
-        definition: None: it has none, it only ever committed offsets.
-        flows: of the partitions in which it has a position.
-        created_us: when it was made; one that was deleted and made anew is another group.
+        definition: None if the group has only committed offsets, and was never defined.
+        flows: the rows of the partitions in which the group has a position.
+        created_us: the time of creation, which tells the group from a deleted one of the same name.
         replay: the name of its latest named replay; empty: it has none.
     """
 
@@ -69,7 +69,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
     """Read all rows of a group, by prefix scans; return None if there is no such group.
 
     Raises:
-        StorageError: one does not parse.
+        StorageError: a row does not parse.
     """
     row = groups.read(reader, name)
     if row is None:
@@ -109,8 +109,8 @@ def read_topics(reader: Reader, definition: Definition) -> dict[int, TopicRow]:
     """Return the existing topics that a group reads, by id; ``missing_topics`` lists the others.
 
     Raises:
-        UnknownTopicError: all are named, and none is there.
-        LimitExceededError: they are too many, or their partitions.
+        UnknownTopicError: the group has no pattern, and none of its topics exists.
+        LimitExceededError: there are too many topics or partitions.
     """
     named = [topics.find(reader, name) for name in definition.topics]
     found = {row.id: row for row in named if row is not None}

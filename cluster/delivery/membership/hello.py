@@ -16,7 +16,7 @@ from holdfast.v1 import bus_pb2
 #: The supported protocol versions: 0 for clients without leases, and the current one.
 PROTOCOLS = (0, 2)
 
-#: Handlers one member may say it runs at once: that many records may be to blame when it dies.
+#: The highest concurrency that a member may declare. That many records are suspects if it dies.
 MAX_CONCURRENCY = 10_000
 
 #: How many records a member may claim to still work on, and in how many partitions (a group's limit).
@@ -42,23 +42,23 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the validated first message of a member.
 
     Attributes:
-        member: its id; empty: of a client without one, which gets that of its stream.
-        topics: those it reads; empty: all that the group does.
-        definition: the group settings that it asks for; None: it accepts any.
-        own_topics: the topics and patterns that it is restricted to; None: it follows the group's.
-        grace_ms: of a static member; None: it is none.
-        seat_ms: its partitions wait for it so long after its stream broke, at least; not after its goodbye.
-        concurrency: handlers it runs at once.
-        calls: how many calls they make up, if it handles batches; otherwise 0.
-        key_runs: it may be sent several records of a key in one delivery.
-        lets_go: a partition moves away only after it has confirmed the hand-over.
-        prefetch_bytes: see ``Load``; 0: any number.
-        welcomed: it was in the group before its stream broke, and accepts changes made since.
-        plain: it is neither timed nor charged with failures: its records stay with it while its stream lives.
-        by_calls: it stands for callers of ``Receive``. These settle a delivery as a whole, and have no stream
-            whose end would tell of their death.
+        member: the member's id. If it is empty, the stream's id is used.
+        topics: the topics that the member reads. If empty, it reads all topics of the group.
+        definition: the group settings that the member asks for, or None if it accepts any.
+        own_topics: the topics and patterns to which the member is restricted, if any.
+        grace_ms: a static member's grace period, or None for any other member.
+        seat_ms: the least time for which the member keeps its partitions after its stream breaks.
+        concurrency: the number of records that the member handles at once.
+        calls: the number of parallel calls if the member handles batches; otherwise 0.
+        key_runs: the member may be sent several records of a key in one delivery.
+        lets_go: a partition moves away only after the member has confirmed the hand-over.
+        prefetch_bytes: the limit that ``Load`` applies, or 0 for no limit.
+        welcomed: the member was in the group before its stream broke, and accepts changes made since.
+        plain: the member keeps its records while its stream lives, and is neither timed nor charged.
+        by_calls: the member represents callers of ``Receive``. These settle a delivery as a whole, and have
+            no stream whose end would show that they died.
         caller: the identity that joins, for the audit record if it defines the group.
-        takes_replays: it is told of the group's named replays.
+        takes_replays: the member is told of the group's named replays.
     """
 
     group: str
@@ -104,7 +104,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
     """Validate the first message of a member, and return it as a ``Hello``.
 
     Args:
-        max_topics: that a client of protocol 0 may name.
+        max_topics: the number of topics that a client of protocol 0 may name.
 
     Raises:
         ProtocolVersionError: its protocol version is not supported.
@@ -208,7 +208,7 @@ def _holding(start: bus_pb2.SubscribeStart) -> tuple[Held, ...]:
     """Decode the records that the member claims to still work on.
 
     Raises:
-        InvalidArgumentError: it is malformed, or more than any member can have.
+        InvalidArgumentError: the claims are malformed, or exceed what a member can hold.
     """
     entries, runs = len(start.holding), 0
     if entries <= MAX_HELD_PARTITIONS:

@@ -22,14 +22,14 @@ class JoinQueue:
     """Holds the streams that are not members yet, in order of arrival.
 
     Args:
-        max_unacked: of groups that nobody defines.
+        max_unacked: the value for groups that are defined implicitly.
     """
 
     def __init__(self, group: str, max_unacked: int = Definition().max_unacked) -> None:
         self.waiting: list[Session] = []
         self._max_unacked = max_unacked
         self._group = group
-        self._definer: Session | None = None  # whose definition is being proposed
+        self._definer: Session | None = None  # This stream's definition is being proposed.
 
     def add(self, session: Session) -> None:
         """Queue a new stream."""
@@ -51,9 +51,9 @@ class JoinQueue:
 
         Args:
             has: the group's definition; None: it has none, or there is no such group.
-            implicit: it was made for a member that defined nothing.
-            empty: it has no members.
-            missing: topics that it names and that are not there.
+            implicit: the group was made for a member that defined nothing.
+            empty: the group has no members.
+            missing: the group's topics that do not exist.
 
         Returns:
             The admitted streams, and the definition to propose before the next one can be admitted.

@@ -47,7 +47,7 @@ class Rebalance:
     """Plans the changes of one group's members and partition owners.
 
     Args:
-        group: its name.
+        group: the group's name.
         members: its sessions and seats.
         within: how long a member may take to finish its records of a partition that moves, in seconds.
         reads: the ids of the topics that a member with a stream reads; None: all.
@@ -85,7 +85,7 @@ class Rebalance:
         member that was asked for one partition is not asked for another instead.
 
         Returns:
-            Partitions their owners are to be told to let go; those they may keep after all.
+            The partitions that their owners must release, and those that the owners may keep after all.
         """
         members = self.members_after()
         reads = {member: self._reads(member) for member in sorted(members)}
@@ -128,7 +128,7 @@ class Rebalance:
         """Build one operation from all changes that are possible now; None if there are none.
 
         Args:
-            generation: of the group's rows as they are known here.
+            generation: the generation of the leader's copy of the group.
             concerned: tells whether a settle of a partition is in flight under its present fence.
             opens: partitions without a position, and where they start.
             topics_seen: topics the group meets for the first time.
@@ -203,7 +203,7 @@ class Rebalance:
                 wanted[member] = topics
             elif member in self.members.sessions:
                 wanted[member] = counts.keys()
-            else:  # it is away, so its topics are known only from its partitions
+            else:  # The member is away, so only its partitions show its topics.
                 wanted[member] = {key[0] for key, owner in owners.items() if owner == member}
         return assign(wanted, counts, {key: owner for key, owner in owners.items() if owner})
 
@@ -211,10 +211,10 @@ class Rebalance:
         if flow.owner not in members:
             return True
         if self.members.awaits(flow.owner):
-            return False  # only the owner knows which records an earlier leader sent it
+            return False  # Only the owner knows which records an earlier leader sent it.
         session = self.members.sessions.get(flow.owner)
         if session is not None and not session.hello.protocol:
-            return True  # it cannot be asked to let go
+            return True  # An absent owner cannot be asked to release the partition.
         if not flow.held:
             return True
         at = self.draining.get(key)

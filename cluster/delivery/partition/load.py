@@ -12,8 +12,8 @@ class Load:
     records are settled in the order of their delivery, and costs nothing for a single record.
 
     Args:
-        most: bytes, as stored; 0: any number.
-        at_work: records that its handlers work on at once: so many it is sent, however large they are.
+        most: the limit in stored bytes, or 0 for no limit.
+        at_work: the member's concurrency. It is always sent that many records, however large they are.
     """
 
     __slots__ = ("_at_work", "_bytes", "_most", "_records", "_sent")
@@ -34,7 +34,7 @@ class Load:
             self._bytes += size
 
     def taken(self) -> None:
-        """Note that the application has taken all that was sent: it is not fetched ahead any more."""
+        """Stop counting the sent records as prefetched, because the application has taken them all."""
         self._sent.clear()
         self._records = self._bytes = 0
 

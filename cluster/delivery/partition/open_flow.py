@@ -18,7 +18,7 @@ def open_flow(
     """Make an empty flow of a group of this definition; ``load`` fills it.
 
     Args:
-        limits: of the group's tenants; None: it has this partition only.
+        limits: the tenant limits that the group's partitions share. With None, the flow gets its own.
     """
     if definition.fair_by:
         return FairFlow(key, topic, definition, limits or TenantLimits(definition))

@@ -49,7 +49,7 @@ class OrderedFlow(Flow):
             if held is None:
                 break
             if held.holder is not holder:
-                return None  # a transaction decides what comes next
+                return None  # The next record depends on the outcome of a transaction.
             self.cursor = held.end
         row = self.retrying.get(offset)
         if row is None:
@@ -192,7 +192,7 @@ class OrderedFlow(Flow):
         self.at_end = False
 
     def _may_resume(self, lease: Lease) -> bool:
-        # Void when an earlier record failed meanwhile: it comes again behind that one.
+        # If an earlier record has failed meanwhile, the lease is void and its records are delivered again.
         return lease.first < self.cursor
 
     def _arm(self, offset: int) -> None:

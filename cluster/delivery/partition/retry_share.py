@@ -20,15 +20,15 @@ _FADING = 0.9
 class RetryShare:
     """Measures the time that a member spends on retries, and says how many more it may be sent."""
 
-    #: How many retries it can run at once.
+    #: The number of retries that the member can run at once.
     calls: int = 1
-    #: It settles each call by itself. Other members may wait for further records before they settle any.
+    #: The member settles after each call. Other members may wait for more records before they settle any.
     is_handler: bool = False
-    #: It has paused, and was sent nothing since. A single credit is then for the trial of its breaker.
+    #: The member has got no record since it paused. A single credit is then for its breaker's trial.
     has_paused: bool = False
     #: The last fetch left a due retry for other members.
     has_left_some: bool = False
-    #: How many records it was sent.
+    #: The number of records that the member has been sent.
     sent: int = 0
     #: For each retry: how many records have ended when it begins, and whether the member still has it.
     held: dict[tuple[PartitionKey, int], tuple[int, Callable[[], bool]]] = field(default_factory=dict)

@@ -12,8 +12,7 @@ from typing import Protocol
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.group_definition import Definition
 
-#: Tenants whose rate is remembered at a time. Of more, the one that was served the longest time ago is
-#: forgotten: it may have one burst more.
+#: Beyond this many tenants, the least recently served one is forgotten, which may allow it one extra burst.
 MOST_RATED = 100_000
 #: A step back of more than this many seconds means that the clock was reset.
 _CLOCK_SET_BACK = 1.0
@@ -50,7 +49,7 @@ class TenantLimits:
         self._times: list[tuple[float, int]] = []
         #: When each tenant's last retry began, and until when its first attempts then go first.
         self._retried: dict[int, tuple[float, float | None]] = {}
-        self._served = 0.0  # when a record was handed out last
+        self._served = 0.0  # The last record was delivered at this time.
         self.redefine(definition)
 
     def redefine(self, definition: Definition) -> None:
@@ -91,7 +90,7 @@ class TenantLimits:
         now, due = self.now, self._due
         self._served = now
         due[tenant] = max(due.pop(tenant, now), now) + self._interval
-        for _ in range(2):  # evict up to two entries for each one added, so expired ones go soon
+        for _ in range(2):  # Up to two entries are evicted for each new one, so expired entries go soon.
             oldest = next(iter(due))
             if due[oldest] > now and len(due) <= MOST_RATED:
                 break

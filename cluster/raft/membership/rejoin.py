@@ -104,7 +104,7 @@ class _Answer:
 
 
 class Rejoin:
-    """This node's own joining, and its answers to others that join."""
+    """Tracks this node's own joining, and answers the queries of other joining nodes."""
 
     def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core

@@ -26,10 +26,10 @@ def removed(node_id: str) -> RemovedError:
 
 
 class Roster:
-    """Who is a member, and who votes.
+    """Tracks which brokers are members, and which of them vote.
 
     Attributes:
-        configuration: the newest one; that of the settings as long as none is in the log.
+        configuration: the newest configuration in the log, or else the one from the settings.
         voters: the other nodes whose votes count.
         votes: this node votes.
     """
