@@ -18,7 +18,7 @@ _DEFINED = struct.Struct(">IQ")
 _PARTITION = struct.Struct(">II")
 _OFFSET = struct.Struct(">q")
 
-#: All that is kept of groups, transactions and idempotency keys.
+#: These tables hold all state of groups, transactions and idempotency keys.
 _TABLES = (
     Table.GROUPS,
     Table.OFFSETS,
@@ -34,7 +34,7 @@ _LENGTHS = struct.Struct(">II")
 
 
 class GroupRow(msgspec.Struct, frozen=True, gc=False):
-    """One group."""
+    """Holds one group's stored row."""
 
     held: int = 0  # The number of partitions in which the group has an offset.
     generation: int = 0  # log index of the last change of its definition, members or owners

@@ -61,10 +61,7 @@ class Session:
         return self.loop.is_closed() or self._process != os.getpid()
 
     def check_caller(self) -> None:
-        """
-        Raises:
-            FailedPreconditionError: it is not the session's event loop that calls, or that has ended.
-        """
+        """Raise ``FailedPreconditionError`` in another loop or thread, or if the loop has ended."""
         running = _get_running_loop()
         if running is self.loop:
             return

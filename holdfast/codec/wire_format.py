@@ -1,8 +1,7 @@
-"""Protobuf's encoding by hand, where a message class would copy payloads several times over.
+"""Encodes and decodes protobuf by hand, where a message class would copy payloads several times.
 
-A leaf module: client and brokers share it. Everything here reads and writes what protobuf
-itself would write, byte for byte, and nothing else: bytes in another, equally valid form are not
-for it, and the caller leaves them to protobuf (``None``).
+Clients and brokers share this leaf module. It handles only the exact bytes that protobuf itself writes. For
+any other valid encoding a function returns ``None``, and the caller then uses protobuf.
 """
 
 from __future__ import annotations
@@ -17,8 +16,8 @@ import msgspec
 #: Tag of ``Records.values``, the first field of an entry in that column.
 _VALUE = 0x0A
 
-#: Values of different sizes are looked at one by one from this average size on, in bytes;
-#: smaller ones are parsed faster by protobuf, copies and all.
+#: Values of different sizes are located by hand from this average size in bytes. Protobuf parses smaller
+#: values faster, despite its copies.
 _HOP_BYTES = 4096
 
 #: A varint of 64 bits takes at most so many bytes.
@@ -26,7 +25,7 @@ _LONGEST_VARINT = 10
 
 
 def varint(value: int) -> bytes:
-    """A non-negative integer as a varint."""
+    """Encode a non-negative integer as a varint."""
     if value < 0x80:
         return bytes((value,))
     if value < 0x4000:
@@ -42,10 +41,10 @@ def varint(value: int) -> bytes:
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """The varint at ``at``, and where it ends.
+    """Return the varint at ``at``, and where it ends.
 
     Raises:
-        ValueError: longer than it need be, or than any integer of 64 bits.
+        ValueError: the varint is longer than necessary, or exceeds 64 bits.
         IndexError: the data end first.
     """
     byte = data[at]
@@ -66,7 +65,7 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 class OpenBatch(msgspec.Struct, frozen=True, gc=False):
-    """A serialised RecordBatch, taken apart: ``head`` and ``records`` together are its bytes."""
+    """Holds a serialised RecordBatch, taken apart: ``head`` and ``records`` together are its bytes."""
 
     count: int
     compression: int
@@ -79,9 +78,9 @@ class OpenBatch(msgspec.Struct, frozen=True, gc=False):
 
 
 def open_batch(data: bytes, start: int = 0, end: int | None = None) -> OpenBatch | None:
-    """The RecordBatch in ``data[start:end]``; its records are copied, once.
+    """Parse the RecordBatch in ``data[start:end]``, copying its records once.
 
-    None when it is not exactly what protobuf writes for these fields.
+    Return None if the bytes are not exactly those that protobuf writes for these fields.
     """
     if end is None:
         end = len(data)
@@ -110,7 +109,7 @@ def open_batch(data: bytes, start: int = 0, end: int | None = None) -> OpenBatch
 
 
 def join_values(values: Sequence[bytes], rest: bytes) -> bytes:
-    """A serialised Records: the column of values, then ``rest``, all its other fields. Copies once."""
+    """Serialise Records from the values and the other encoded fields in ``rest``, with one copy."""
     sizes = list(map(len, values))
     size = sizes[0]
     if sizes.count(size) == len(sizes):
@@ -124,24 +123,24 @@ def join_values(values: Sequence[bytes], rest: bytes) -> bytes:
 
 
 class ValueColumn(Protocol):
-    """Where the values lie within a serialised Records whose first field they are."""
+    """Locates the values within serialised Records that begin with their values."""
 
     @property
     def end(self) -> int:
-        """Where the column ends."""
+        """Return the position at which the column ends."""
 
     def values(self) -> list[bytes]:
-        """A copy of each."""
+        """Return a copy of each value."""
 
     def sizes(self) -> list[int]:
-        """Bytes of each."""
+        """Return the size of each value in bytes."""
 
     def encoded(self) -> tuple[bytes, Sequence[int]]:
         """Return the bytes that hold the column, where each entry begins, and where the last one ends."""
 
 
 class _Even:
-    """Values of one size: each after a head of the same few bytes."""
+    """Locates values of equal size, which all have the same tag and length before them."""
 
     __slots__ = ("_count", "_data", "_head", "_size", "end")
 
@@ -164,12 +163,12 @@ class _Even:
 
 @lru_cache(maxsize=64)
 def _cutter(head: int, size: int, count: int) -> struct.Struct:
-    """Cuts a column into its values in one call: a tenth of the time of a slice per value."""
+    """Return a struct that splits a column in one call, ten times faster than a slice per value."""
     return struct.Struct(f"{head}x{size}s" * count)
 
 
 class _Uneven:
-    """Values of different sizes, by where they start and end."""
+    """Locates values of different sizes, by where they start and end."""
 
     __slots__ = ("_data", "_ends", "_starts", "end")
 
@@ -191,10 +190,10 @@ class _Uneven:
 
 
 def find_values(data: bytes, count: int) -> ValueColumn | None:
-    """The first ``count`` values of a serialised Records, without copying any.
+    """Locate the first ``count`` values of serialised Records, without copying them.
 
-    None when they do not come first, or are better left to protobuf. Whether more of
-    them follow has to be seen from what comes after ``end``.
+    Return None if the values do not come first, or if protobuf would be faster. The caller must check the
+    bytes after ``end`` for further values.
     """
     try:
         if data[0] != _VALUE:
@@ -202,8 +201,8 @@ def find_values(data: bytes, count: int) -> ValueColumn | None:
         size, first = read_varint(data, 1)
         stride = first + size
         end = stride * count
-        # Of one size they stand at equal distances, each after the same few bytes: looked at
-        # byte by byte of those, all values at a time.
+        # Values of equal size have equal heads at equal distances, so one strided slice checks one byte of
+        # all heads at once.
         if end <= len(data) and all(
             data[place:end:stride] == data[place : place + 1] * count for place in range(first)
         ):

@@ -8,22 +8,18 @@ _MINUTE_S = 60.0
 
 
 class LogLimit:
-    """Lets so many lines of a kind pass in a minute."""
+    """Allows a fixed number of log lines of one kind per minute."""
 
     def __init__(self, lines: int = 10) -> None:
         self._at: deque[float] = deque(maxlen=lines)
 
     def allows(self, now: float) -> bool:
-        """Whether another line may be written; it then counts.
-
-        Args:
-            now: in seconds of a clock that never goes back.
-        """
+        """Tell whether a line may be written at the monotonic time ``now``, and count it if so."""
         if self.spent(now):
             return False
         self._at.append(now)
         return True
 
     def spent(self, now: float) -> bool:
-        """Whether no other line may be written now."""
+        """Tell whether this minute's lines are used up."""
         return len(self._at) == self._at.maxlen and now - self._at[0] < _MINUTE_S

@@ -93,7 +93,7 @@ def custom_types(kind: Any) -> set[Any]:
             found.add(cls)
             continue
         for hint in get_type_hints(get_origin(cls) or cls, include_extras=True).values():
-            # Of what a field is annotated with, msgspec keeps only what is its own.
+            # msgspec drops other libraries' annotations of a field, so they are read from the type hints.
             found.update(filter(is_pydantic, type_parts(hint)))
     return found
 

@@ -1,4 +1,4 @@
-"""The trail of who changed what: a record for the audit topic in the log entry of the change itself."""
+"""Writes the audit trail. Each record is stored in the same log entry as the change that it describes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Of a record, well below what the log takes. Longer details are left out, but never those of grants.
+#: An audit record's limit is well below the log's. Longer details are left out, except those of grants.
 _MAX_BYTES = 32 << 10
 _NOTE_S = 5.0
 #: The number of log entries that are searched for the last time stamp; a new leader searches as many.
@@ -42,7 +42,7 @@ _LEFT_OUT = frozenset(("secret_hash", "key"))
 
 @dataclass(frozen=True, slots=True)
 class AuditEvent:
-    """What is about to be done, as the trail tells it.
+    """Describes a change for the audit trail.
 
     Attributes:
         action: such as `create topic`.
@@ -59,7 +59,7 @@ class AuditEvent:
     caller: Caller | None = None
 
     def adding(self, **facts: Any) -> AuditEvent:
-        """The same with further details."""
+        """Return a copy with further details."""
         return replace(self, details=_plain(self.details) | facts)
 
     def at_stage(self, stage: str) -> AuditEvent:
@@ -69,11 +69,11 @@ class AuditEvent:
 
 @dataclass(frozen=True, slots=True)
 class Trail:
-    """What it takes to write records.
+    """Holds the dependencies for writing audit records.
 
     Attributes:
         node_id: the broker that is asked.
-        level: of the cluster.
+        level: the cluster's feature level.
     """
 
     store: Store
@@ -91,7 +91,7 @@ class Auditor:
 
     @property
     def writes(self) -> bool:
-        """Whether there is a trail."""
+        """Tell whether there is a trail."""
         return self._writable is not None
 
     def encode(self, event: AuditEvent, op: log_pb2.Op, batches: Sequence[bytes] = ()) -> bytes:
@@ -148,7 +148,7 @@ class Auditor:
 
     @property
     def _writable(self) -> Trail | None:
-        """The trail, unless the feature level knows none."""
+        """Return the trail, or None if there is none or the feature level is too low for it."""
         trail = self._trail
         return trail if trail is not None and trail.level.present >= AUDIT.level else None
 

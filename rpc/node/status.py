@@ -22,7 +22,7 @@ from holdfast.v1 import errors_pb2
 
 logger = logging.getLogger("holdfast.rpc.status")
 
-#: How long a call may take to stop, before its caller is told all the same.
+#: A cancelled call gets this long to stop before its caller is sent the error anyway.
 _STOP_S = 0.3
 
 DOMAIN = "holdfast"
@@ -33,7 +33,7 @@ _MAX_TEXT = 1024
 
 
 def to_wire(error: HoldfastError) -> errors_pb2.Error:
-    """The error as a message, for results inside a stream."""
+    """Return the error as a message, for results inside a stream."""
     return errors_pb2.Error(
         reason=error.reason,
         message=error.message[:_MAX_TEXT],
@@ -44,7 +44,7 @@ def to_wire(error: HoldfastError) -> errors_pb2.Error:
 
 
 def to_status(error: HoldfastError) -> status_pb2.Status:
-    """The error as a ``google.rpc.Status`` with its details."""
+    """Return the error as a ``google.rpc.Status`` with its details."""
     status = status_pb2.Status(code=status_code(error).value[0], message=error.message[:_MAX_TEXT])
     info = error_details_pb2.ErrorInfo(reason=error.reason, domain=DOMAIN, metadata=_facts(error))
     status.details.add().Pack(info)
@@ -68,15 +68,14 @@ def status_code(error: HoldfastError) -> grpc.StatusCode:
 async def abort(context: grpc.aio.ServicerContext[Any, Any], error: Exception) -> NoReturn:
     """End the call with the error; one that is not Holdfast's own is logged and hidden.
 
-    gRPC ties the call and what ended it into a knot that lasts until the cycle
-    collector comes by. So that no request's payload stays in it, the frames the
-    error went through let go of what they hold; the caller's own frame must
-    have done so before.
+    gRPC keeps the call and its error in a reference cycle until the next garbage collection. The error's
+    traceback is dropped, so that the cycle holds no request's payload. The caller must delete the payload
+    from its own frame first.
     """
     error = for_caller(error)
     status = to_status(error)
     await context.abort(status_code(error), status.message, ((_DETAILS_KEY, status.SerializeToString()),))
-    raise AssertionError("abort returned")  # it always raises
+    raise AssertionError("abort returned")  # `context.abort` always raises.
 
 
 def for_caller(error: Exception) -> HoldfastError:
@@ -99,7 +98,7 @@ def let_go(error: BaseException) -> None:
 
 
 def invalid(field: str, message: str) -> InvalidArgumentError:
-    """An InvalidArgumentError that names its field."""
+    """Build an InvalidArgumentError that names its field."""
     return InvalidArgumentError(message, metadata={"field": field})
 
 

@@ -1,7 +1,6 @@
-"""Appends with large commands, put together and taken apart by hand.
+"""Encodes and decodes appends with large commands by hand, in exactly protobuf's format.
 
-Protobuf would copy each command into the frame and the frame into its bytes, and as often on
-the way back. The bytes are those protobuf writes.
+Protobuf would copy each command twice when it encodes a frame, and twice when it decodes one.
 """
 
 from __future__ import annotations
@@ -14,18 +13,18 @@ from holdfast.v1 import peer_pb2
 #: Smaller frames are parsed faster by protobuf, copies and all.
 OPEN_BYTES = 16 << 10
 
-#: A smaller command is joined to what stands around it: a part costs more than its copy.
+#: A smaller command is joined with its neighbouring bytes, because a separate part costs more than a copy.
 _PART_BYTES = 4 << 10
 
 _APPEND = 0x22
 _ENTRY = 0x22
 _COMMAND = 0x1A
-#: The fields before these, all numbers: of the frame and of an append, and of an entry.
+#: The tags of the numeric fields with which a frame, an append and an entry begin.
 _NUMBERS = frozenset((0x08, 0x10, 0x18))
 
 
 def append_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> list[bytes]:
-    """The body of a frame with an append, in parts; its entries lack their ``commands``."""
+    """Encode an append's frame in parts, inserting the ``commands`` that its entries lack."""
     append = frame.append
     heads: list[bytes] = []
     size = 0
@@ -57,12 +56,12 @@ def append_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> list[b
 
 
 def open_append(body: bytes) -> tuple[peer_pb2.PeerFrame, list[bytes]] | None:
-    """The frame without the commands of its append's entries, and these; each is copied once.
+    """Parse an append, and return the frame and its commands separately. Each command is copied once.
 
-    None when it is no append with entries, or not what protobuf writes.
+    Return None if the frame is no append with entries, or is not exactly as protobuf writes it.
 
     Raises:
-        DecodeError: what is not a command does not parse.
+        DecodeError: the rest of the frame does not parse.
     """
     try:
         at = _after_numbers(body, 0)

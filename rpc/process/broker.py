@@ -69,7 +69,7 @@ logger = logging.getLogger(__name__)
 _DRAIN_S = 5.0
 _STREAMS_S = 1.0
 _ENGINE_S = 10.0
-#: Clients ask for the members every 10 s.
+#: A removed broker keeps answering this long, because clients ask for the members only every 10 s.
 _FAREWELL_S = 30.0
 #: The interval at which the certificate's files are checked; it bounds how long a removed authority counts.
 _CERTIFICATES_S = 1.0
@@ -127,18 +127,18 @@ class Broker:
 
     @property
     def client_address(self) -> str:
-        """host:port where clients are served in plain text; with ``tls.only`` nobody listens there."""
+        """Return the plain-text host:port for clients. With ``tls.only``, that port is closed."""
         return self.address_of(Port.PLAIN)
 
     def address_of(self, port: Port) -> str:
-        """host:port where callers of this kind are served."""
+        """Return the host:port for callers of this kind."""
         if self._client_address is None:
             raise UnavailableError("the broker has not been started")
         return at_port(str(self._client_address), port)
 
     @property
     def peer_address(self) -> str | None:
-        """host:port where other brokers connect; None for a single node."""
+        """Return the host:port for other brokers, or None for a single node."""
         if self._peer_address is None and self._transport is not None and not self._stopped:
             # The port of a node that began alone is opened with the first peer.
             found = self._transport.address
@@ -277,7 +277,7 @@ class Broker:
         if self._transport is not None:
             self._transport.close()
         if self._store is not None:
-            # Waits for threads that remove what a snapshot has replaced.
+            # Closing blocks until the threads that delete replaced environments have ended.
             await asyncio.to_thread(self._store.close)
 
     # -- parts -----------------------------------------------------------------
@@ -290,7 +290,7 @@ class Broker:
         events = self._start_telemetry()
         ports = 1 if certificates is None else 2 if settings.tls.only else 3
         self._server = server = grpc_server.create(settings.limits.read_ahead_bytes, ports=ports)
-        # Bound, but not served before ``start``: a taken port is found before the data is opened.
+        # The ports are bound early, so that a taken port is reported before the data is opened.
         self._client_address = self._bind(server, certificates)
         self._store = store = await asyncio.to_thread(
             open_store,
@@ -298,7 +298,7 @@ class Broker:
             cluster_id=settings.cluster_id,
             node_id=settings.node_id,
             quota_bytes=settings.quota_bytes,
-            # Above the quota, with room for what lies free between the pages in use.
+            # The map exceeds the quota, because it also holds the free pages between the used ones.
             map_size=max(DEFAULT_MAP_SIZE, 2 * settings.quota_bytes),
         )
         await asyncio.to_thread(check_start, settings, store)
@@ -336,7 +336,7 @@ class Broker:
         await self._serve(server, store, bridge, engine, events)
 
     def _bind(self, server: grpc.aio.Server, certificates: Certificates | None) -> Address:
-        """Open the ports for clients; the address of the one for plain text, from which the others follow."""
+        """Open the client ports, and return the plain-text address, from which the others follow."""
         address = self.settings.client_listen_address
         if certificates is None:
             return grpc_server.bind(server, address)
@@ -453,7 +453,7 @@ class Broker:
         self._scrubbing = Scrubbing(store, bridge, self._clock, rate=rate, emit=events)
         self._scrubbing.start()
         await server.start()
-        # Last: a process says first that it serves, and programs wait for that line.
+        # This comes last, because programs expect the process's first line to say that it serves.
         state_log.start()
 
     def reload_certificates(self) -> None:
@@ -469,7 +469,7 @@ class Broker:
             await asyncio.to_thread(certificates.look, self._clock.monotonic())
 
     def _register(self, server: grpc.aio.Server, services: NodeServices, health: HealthReporter) -> None:
-        """Have all services served; behind a guard where anything can prove who calls."""
+        """Register all services, behind a guard if callers can be authenticated."""
         names = (*services.names, "grpc.health.v1.Health", reflection.SERVICE_NAME)
         settings, topology, bridge = self.settings, self.topology, self.bridge
         guard = None
@@ -495,7 +495,7 @@ class Broker:
         grpc_server.queue_apart(server, services.handlers if guard is None else (guard,))
 
     def _channels(self) -> ChannelFactory:
-        """What makes channels to other brokers."""
+        """Return the factory of channels to other brokers."""
         certificates, tls, topology = self._certificates, self.settings.tls, self.topology
         if certificates is None:
             return insecure_channel
@@ -563,5 +563,5 @@ def _pair(address: Address) -> tuple[str, int]:
 
 
 def _dialable(address: Address) -> Address:
-    """All interfaces is where to listen, not where to call."""
+    """Replace a wildcard host, which cannot be dialled, with the loopback address."""
     return Address("127.0.0.1", address.port) if address.host in ("0.0.0.0", "::") else address

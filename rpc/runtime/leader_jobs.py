@@ -25,7 +25,7 @@ class Job:
     changed, and every ``maintenance.interval_ms``. A ``TestBus`` also runs it after each change of the log.
     """
 
-    #: How the log calls the job.
+    #: The job's name in log lines.
     name = ""
     #: The job only cleans up: it runs at the interval, and at no other time.
     periodic = False
@@ -38,7 +38,7 @@ class Job:
         self._warnings = LogLimit(1)
 
     async def run_once(self) -> float:
-        """Do what is due, and return the seconds until more is known to be due; infinity: nothing is."""
+        """Do what is due, and return the seconds until more is known to be due, or infinity."""
         raise NotImplementedError
 
     def follow(self) -> None:

@@ -1,7 +1,7 @@
-"""What the log of a broker says of its state: who leads, whether there is room, and dead letters.
+"""Logs a broker's state: its leader, its free space, and dead letters.
 
-A line comes at the start and at the end of a state, never with a request. A state that comes and goes is
-spoken of a few times a minute at most, and then as it is by that time.
+A line is written when a state begins and when it ends, never for each request. A state that keeps changing is
+logged at most a few times a minute, with its value at that time.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from holdfast.text.places import format_place
 
 logger = logging.getLogger("holdfast.rpc.state_log")
 
-#: Seconds between looks.
+#: The seconds between two checks of the state.
 _LOOK_S = 1.0
-#: An election takes less than a second: without a leader for so many, something is wrong.
+#: An election takes less than a second, so this many seconds without a leader indicate a problem.
 PATIENCE_S = 5.0
 #: Seconds between two lines about dead letters of a group.
 _SILENCE_S = 60.0
@@ -44,10 +44,10 @@ _NO_MEMBER = (
 
 
 class StateLog:
-    """Hears of changes from the bridge, and looks each second, from ``start`` on; on the event loop.
+    """Logs the changes that the bridge reports or a check each second finds; on the event loop.
 
     Args:
-        status: a moment of the engine.
+        status: returns the engine's current status.
         reserve, largest: see ``RoomLog``.
         patience: seconds without a leader before that is said.
         records_per_minute: see ``RecordLog``.
@@ -78,7 +78,7 @@ class StateLog:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to look, at the next turn of the event loop."""
+        """Start the checks at the next turn of the event loop."""
         self._task = asyncio.create_task(self._run(), name="holdfast-state-log")
 
     def hear(self, event: object) -> None:
@@ -94,7 +94,7 @@ class StateLog:
             self._losses.hear(event, self._clock.monotonic())
 
     def look(self) -> None:
-        """Say what has changed."""
+        """Log the changes since the last check."""
         now = self._clock.monotonic()
         self._look_at_events(now)
         if not self._bridge.closed:
@@ -103,7 +103,7 @@ class StateLog:
             self._room.look(status, now)
 
     async def close(self) -> None:
-        """Say what is left to be said."""
+        """Stop the checks, and log the pending summaries."""
         self._unlisten()
         if self._task is not None:
             self._task.cancel()
@@ -125,17 +125,17 @@ class StateLog:
                     async with asyncio.timeout(_LOOK_S):
                         await self._changed.wait()
         except Exception:
-            # Once is enough: the next look would fail as well.
+            # The task ends, because the next check would fail in the same way.
             logger.exception("the broker's state is not logged any more; please report this traceback")
 
 
 class LeaderLog:
-    """Who leads, and that nobody does."""
+    """Logs changes of leader, and the lack of a leader."""
 
     def __init__(self, patience: float) -> None:
         self._patience = patience
         self._log_limit = LogLimit()
-        #: The leader and the term that were said last.
+        #: The leader and the term that were logged last.
         self._said: tuple[str, int] | None = None
         #: Since when no leader has been known, in seconds of the clock.
         self._since: float | None = None
@@ -221,7 +221,7 @@ def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
 
 
 class RoomLog:
-    """Whether publishes are refused because a disk or a quota is full.
+    """Logs whether publishes are refused because a disk or a quota is full.
 
     Args:
         reserve: bytes that are kept free.
@@ -232,13 +232,13 @@ class RoomLog:
         self._reserve = reserve
         self._largest = largest
         self._log_limit = LogLimit()
-        #: What was said last; None: nothing is wrong.
+        #: The role in which a lack of space was last logged, or None if there is no lack.
         self._said: Role | None = None
 
     def look(self, status: EngineStatus, now: float) -> None:
-        """Say it when room has run out, and when there is room again."""
+        """Log when space runs out, and when there is space again."""
         if status.leader_id is None:
-            return  # nobody takes publishes, for another reason
+            return  # Without a leader, publishes fail for another reason.
         role = Role.LEADER if status.role is Role.LEADER else Role.FOLLOWER
         usage = status.usage or Usage(0, 0, 0)
         if role is Role.LEADER:
@@ -265,7 +265,7 @@ class RoomLog:
             logger.info("this broker has space for records", extra=fields)
 
     def _why(self, usage: Usage) -> str:
-        """What is full, and what to do."""
+        """Describe whether the disk or the quota is full, and the remedy."""
         less = "shorten a topic's retention, or delete a topic"
         by_quota = usage.quota - usage.used - self._reserve
         if usage.room(self._reserve) > self._largest:
@@ -281,10 +281,10 @@ class RoomLog:
 
 
 class DeadLetterLog:
-    """Dead letters of each group: the first at once, those of the next minute together."""
+    """Logs a group's first dead letters at once, and those of the next minute together."""
 
     def __init__(self) -> None:
-        #: Of groups spoken of within the last minute: when, and what has come since.
+        #: For each group that was logged in the last minute: that line's time, and the dead letters since.
         self._groups: dict[str, tuple[float, RecordsDied | None]] = {}
 
     def hear(self, event: RecordsDied, now: float) -> None:
@@ -299,7 +299,7 @@ class DeadLetterLog:
         self._groups[event.group] = since, RecordsDied(event.group, records, event.topic, deaths[:_NAMED])
 
     def look(self, now: float) -> None:
-        """Say what has come meanwhile, of groups whose minute is over."""
+        """Log the collected dead letters of the groups whose minute is over."""
         for group, (since, more) in list(self._groups.items()):
             if now - since < _SILENCE_S:
                 continue
@@ -328,7 +328,7 @@ def _say_dead(event: RecordsDied, more: str = "") -> None:
 
 
 def _names(node_ids: list[str]) -> str:
-    """``n1``, ``n1 and n2``, ``n1, n2 and n3``."""
+    """Join names as in ``n1, n2 and n3``."""
     *first, last = node_ids
     return f"{', '.join(first)} and {last}" if first else last
 

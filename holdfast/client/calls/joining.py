@@ -21,7 +21,7 @@ from holdfast.client.model.times import Duration, seconds_of, to_wait
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
-#: What brokers take.
+#: Brokers accept no higher concurrency.
 _MAX_CONCURRENCY = 10_000
 _MAX_GRACE = 86_400.0
 

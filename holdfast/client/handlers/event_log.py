@@ -12,7 +12,7 @@ from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 
-#: A partition is not spoken of again before so many seconds are over: at its bound it stops all the time.
+#: A partition's pauses are logged this far apart, because a partition at its limit pauses constantly.
 _SILENCE_SECONDS = 60.0
 
 
@@ -20,7 +20,7 @@ class EventLog:
     """Logs the events of one group without repeating them.
 
     Args:
-        time: in seconds, never going back.
+        time: returns monotonic seconds.
     """
 
     def __init__(self, group: str, time: Callable[[], float]) -> None:
@@ -28,7 +28,7 @@ class EventLog:
         self._fields = {"group": group}
         self._time = time
         self._noted = ""
-        #: It was said that the connection is lost.
+        #: The loss of the connection has been logged.
         self._cut_off = False
         self._warned: set[str] = set()
         self._outages = LogLimit()

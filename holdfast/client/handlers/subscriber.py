@@ -52,14 +52,14 @@ Around: TypeAlias = Callable[[Context], AbstractContextManager[Any] | AbstractAs
 
 _MAX_CONCURRENCY = 10_000
 _DAY = 86_400.0
-#: Records held per member: one partition after another is worked through, so they come in bulk ...
+#: With ordering by partition, a member holds at least this many records, because they arrive in long runs.
 _PREFETCH_IN_ORDER = 1_000
-#: ... or one for each that is at work.
+#: A member holds this many records for each record that it handles at once.
 _PREFETCH = 2
 _MAX_PREFETCH = 100_000
 #: A member holds the records of so many seconds of a replay that has a rate.
 _REPLAY_AHEAD = 0.3
-#: Seconds a record may wait for company.
+#: A record may wait at most this many seconds for its batch to fill.
 _MAX_WAIT = 300.0
 
 
@@ -259,7 +259,7 @@ class Handler(Generic[P, R]):
     """
 
     def __init__(self, function: Callable[P, R], options: Options) -> None:
-        # Several subscribers on one function are so many handlers of it.
+        # Stacked decorators make separate handlers of the same function.
         self.function: Callable[P, R] = function.function if isinstance(function, Handler) else function
         self.stacked_on: tuple[AnyHandler, ...] = (
             (*function.stacked_on, function) if isinstance(function, Handler) else ()
@@ -275,7 +275,7 @@ class Handler(Generic[P, R]):
         self.takes_none = options.decode is None and allows_none(self.payload_type)
         self.name = f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', function)}"
         if options.semantics == "exactly_once":
-            # A thread could not end its transaction on the loop that it belongs to.
+            # A transaction belongs to the event loop, so a thread could not commit it.
             _require(self.signature.is_async, "handler", "of an exactly_once group must be async")
         elif self.signature.takes(signature.TRANSACTION):
             text = 'takes a transaction: give semantics="exactly_once", or open one with bus.transaction()'
@@ -284,7 +284,7 @@ class Handler(Generic[P, R]):
         #: A ``Dispatcher`` sets this. It returns a record's handler.
         self.choose: Callable[[Record], AnyHandler] | None = None
         self.for_replays = self._replay_handler()
-        # Not its attributes: those of a callable object may have the names of ours.
+        # Attributes are not copied, because those of a callable object could overwrite the handler's.
         functools.update_wrapper(self, function, updated=())
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -504,7 +504,7 @@ def _check_hook(field: str, hook: Callable[..., Any] | None, given: str) -> None
     except TypeError as error:
         _require(False, field, f"must take one argument, {given}: {error}")
     except ValueError:
-        pass  # not to be seen; it is called as it is
+        pass  # The signature cannot be inspected, so the function is accepted unchecked.
 
 
 def check_manager(field: str, function: Callable[..., Any] | None, *, plain: str = "") -> None:

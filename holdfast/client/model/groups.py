@@ -1,7 +1,7 @@
-"""Groups as users write and see them, and as the wire has them.
+"""Defines the public types of groups, and converts them to and from their wire forms.
 
-Seconds are floats here and milliseconds there; what is not set stays unset, for
-a definition says only what its program cares about.
+Durations are seconds in Python and milliseconds on the wire. Unset fields stay unset, because a definition
+names only the settings that its program cares about.
 """
 
 from __future__ import annotations
@@ -338,7 +338,7 @@ RecordPlace: TypeAlias = RetryingRecord | tuple[str, int, int]
 
 
 def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus_pb2.GroupDefinition:
-    """The wire form; what is None stays absent.
+    """Convert a definition to its wire form, leaving out the fields that are None.
 
     Raises:
         InvalidArgumentError: a field is of the wrong kind, or no number the wire can carry.
@@ -398,7 +398,7 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
 
 
 def from_group(group: groups_pb2.Group) -> GroupInfo:
-    """A group as the wire has it."""
+    """Convert a group from its wire form."""
     errors, missed = group.filter_errors, group.missed_records
     return GroupInfo(
         name=group.name,
@@ -436,7 +436,7 @@ def from_group(group: groups_pb2.Group) -> GroupInfo:
 
 
 def from_retry(retry: groups_pb2.Retry) -> RetryingRecord:
-    """A record that waits, as the wire has it."""
+    """Convert a retrying record from its wire form."""
     place = retry.place
     return RetryingRecord(
         topic=place.topic,
@@ -478,7 +478,7 @@ _CAVEATS: dict[int, Caveat] = {
 
 
 def from_found(found: groups_pb2.FindRecordResponse) -> FoundRecord:
-    """A record and its groups, as the wire has them."""
+    """Convert a found record and its groups from their wire form."""
     place = found.place
     return FoundRecord(
         place.topic,
@@ -510,10 +510,10 @@ def _from_place(place: groups_pb2.RetryPlace) -> tuple[str, int, int] | None:
 
 
 def to_place(place: RecordPlace) -> groups_pb2.RetryPlace:
-    """The wire form of a record's place.
+    """Return the wire form of a record's place.
 
     Raises:
-        InvalidArgumentError: it is none.
+        InvalidArgumentError: the argument is not a record's place.
     """
     if isinstance(place, RetryingRecord):
         place = (place.topic, place.partition, place.offset)

@@ -15,7 +15,7 @@ from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.settings.wire import read_field
 from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
 
-#: A new cluster reaches its level within moments: so many looks, so many seconds apart, wait for that.
+#: The client polls this often, at this interval, because a new cluster reaches its level within moments.
 _LOOKS = 30
 _PAUSE_S = 0.1
 

@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 #: The longest pause, after which a change of the wall clock is noticed.
 _LOOK_S = 1.0
-#: The rest keeps the event loop free. In its minimum, timers gather for one log entry.
+#: Resting keeps the event loop free, and the minimum rest lets several timers share a log entry.
 _PACE = Pace(4, minimum_s=0.005)
 #: The pause of a topic whose step failed.
 _RETRY_MS = 250

@@ -1,4 +1,4 @@
-"""The Cluster service: what this node knows of itself and its cluster."""
+"""Serves this node's view of itself and its cluster."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class ClusterService(Service):
     async def get_digest(
         self, request: cluster_pb2.GetDigestRequest, timeout: float
     ) -> cluster_pb2.GetDigestResponse:
-        """Digests of this replica's partitions, from one snapshot of its store.
+        """Return the digests of this replica's partitions, from one snapshot of its store.
 
         Raises:
             UnknownTopicError: no such topic.
@@ -130,7 +130,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
 
 
 def _for_strangers(status: cluster_pb2.ClusterStatus) -> cluster_pb2.ClusterStatus:
-    """The brokers and where clients reach them; not what the cluster holds."""
+    """Reduce a status to the brokers and their client addresses, for a caller without grants."""
     return cluster_pb2.ClusterStatus(
         cluster_id=status.cluster_id,
         node_id=status.node_id,

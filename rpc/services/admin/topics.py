@@ -25,8 +25,8 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, topics_pb2
 
-#: Deletions of topics that this node has under way at a time. Each keeps the engines of all nodes busy for
-#: milliseconds, those of one log entry in a row, and publishes wait meanwhile.
+#: A node runs at most this many deletions of topics at once. Each one blocks every node's engine for
+#: milliseconds, and publishes wait until all deletions in a log entry are applied.
 _DELETIONS = 4
 
 
@@ -45,11 +45,12 @@ class TopicsService(Service):
     async def create_topic(
         self, request: topics_pb2.CreateTopicRequest, timeout: float, event: AuditEvent
     ) -> topics_pb2.Topic:
-        """
+        """Create a topic.
+
         Raises:
-            InvalidArgumentError: name, partition count or limits.
-            TopicExistsError: and ``if_not_exists`` does not apply.
-            LimitExceededError: as many topics as there may be.
+            InvalidArgumentError: the name, the partition count or a limit is invalid.
+            TopicExistsError: the topic exists, and ``if_not_exists`` does not apply.
+            LimitExceededError: the cluster has its maximum of topics.
         """
         needs = [Need("manage", "topic", request.name)]
         if await self._node.may_only_repeat(needs, Need(None, "topic", request.name)):
@@ -73,7 +74,7 @@ class TopicsService(Service):
         lambda request: [Need("publish" if request.to_publish else None, "topic", request.name)],
     )
     async def get_topic(self, request: topics_pb2.GetTopicRequest, timeout: float) -> topics_pb2.Topic:
-        """The topic with its partitions' offsets; linearizable when a leader answers.
+        """Return the topic with its partitions' offsets; linearizable when a leader answers.
 
         Raises:
             UnknownTopicError: no such topic.
@@ -93,7 +94,7 @@ class TopicsService(Service):
     async def list_topics(
         self, request: topics_pb2.ListTopicsRequest, timeout: float
     ) -> topics_pb2.ListTopicsResponse:
-        """The topics that the caller may see; linearizable when a leader answers, else as this node knows."""
+        """List the topics that the caller may see. The list is linearizable if a leader answers."""
         await self._node.catch_up(timeout)
         await self._policy.catch_up()
         may = self._policy.may
@@ -110,10 +111,11 @@ class TopicsService(Service):
     async def update_topic(
         self, request: topics_pb2.UpdateTopicRequest, timeout: float, event: AuditEvent
     ) -> topics_pb2.Topic:
-        """
+        """Change a topic's settings.
+
         Raises:
             UnknownTopicError: no such topic.
-            FailedPreconditionError: another partition count, which would re-route keys.
+            FailedPreconditionError: the request has another partition count, which would re-route keys.
         """
         check_name(request.name, what="topic", field="name")
         row = await self._topics.find(request.name, timeout)
@@ -139,10 +141,11 @@ class TopicsService(Service):
     async def delete_topic(
         self, request: topics_pb2.DeleteTopicRequest, timeout: float, event: AuditEvent
     ) -> topics_pb2.DeleteTopicResponse:
-        """
+        """Delete a topic.
+
         Raises:
             UnknownTopicError: no such topic.
-            OverloadedError: others are being deleted.
+            OverloadedError: too many other topics are being deleted.
         """
         check_name(request.name, what="topic", field="name")
         op = log_pb2.Op()

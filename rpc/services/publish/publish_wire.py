@@ -1,4 +1,4 @@
-"""A large PublishRequest taken apart without copying its batches: protobuf would, three times over."""
+"""Parses a large PublishRequest by hand, because protobuf would copy its batches three times."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from holdfast.v1 import bus_pb2
 OPEN_BYTES = 16 << 10
 
 _BATCHES = 0x1A
-#: The fields of some bytes: the topic, and traces.
+#: The tags of the length-delimited fields for the topic and the traces.
 _BYTES = frozenset((0x0A, 0x62))
-#: The fields that are one number.
+#: The tags of the fields that hold one varint.
 _NUMBERS = frozenset((0x20, 0x28, 0x30, 0x38, 0x40, 0x50, 0x58, 0x68, 0x78))
 _MAX_PARTITION = (1 << 32) - 1
 
 
 class OpenItem(msgspec.Struct, frozen=True, gc=False):
-    """A PartitionBatch; one that has idempotency keys is left to protobuf."""
+    """Holds a PartitionBatch; one that has idempotency keys is left to protobuf."""
 
     idempotency_keys: ClassVar[tuple[bytes, ...]] = ()
     partition: int
@@ -32,17 +32,17 @@ class OpenItem(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class OpenRequest:
-    """A PublishRequest that holds batches: ``rest`` is all but them."""
+    """Holds a PublishRequest's batches, and all its other fields in ``rest``."""
 
     rest: bus_pb2.PublishRequest
     batches: list[OpenItem]
 
 
 def open_publish(raw: bytes) -> OpenRequest | None:
-    """None when it holds no batches, or is not quite what protobuf writes: then protobuf has to read it.
+    """Parse a request. Return None if it has no batches or an unusual encoding, so protobuf must do it.
 
     Raises:
-        DecodeError: what is not a batch does not parse.
+        DecodeError: the rest of the request does not parse.
     """
     rest: list[bytes] = []
     batches: list[OpenItem] = []
