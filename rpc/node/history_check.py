@@ -95,13 +95,13 @@ class HistoryCheck(Handler):
         async def answer(request: Any, context: Context) -> Any:
             await self._admit(context, lasts=lasts)
             served = behaviour(request, context)
-            del request  # see status.abort
+            del request  # `status.abort` explains why the request is freed.
             return await served
 
         async def stream(request: Any, context: Context) -> AsyncIterator[Any]:
             await self._admit(context, lasts=lasts)
             served = behaviour(request, context)
-            del request  # see status.abort
+            del request  # `status.abort` explains why the request is freed.
             async with aclosing(served) as answers:
                 async for each in answers:
                     yield each

@@ -120,5 +120,5 @@ async def end_call(
         await abort(context, error)
     except grpc.aio.AbortError:
         pass
-    except Exception as failure:  # noqa: BLE001  (it has ended by itself in the meantime)
+    except Exception as failure:  # noqa: BLE001  (the call has ended meanwhile)
         logger.debug("a call had already ended when the broker tried to end it: %r", failure)

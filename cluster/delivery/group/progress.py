@@ -75,7 +75,7 @@ class Progress:
         if retry.state:
             flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id)
             heappush(self._dues, (retry.due_us, partition.key))
-        elif charge.dead or retry.settled or offset in flow.window:  # The record is finished.
+        elif charge.dead or retry.settled or offset in flow.window:  # It is dead or settled.
             flow.settled_in_log([(offset, offset + 1)])
             return charge.dead
         elif charge.by_filter:

@@ -214,7 +214,7 @@ class Rebalance:
             return False  # Only the owner knows which records an earlier leader sent it.
         session = self.members.sessions.get(flow.owner)
         if session is not None and not session.hello.protocol:
-            return True  # An absent owner cannot be asked to release the partition.
+            return True  # A client of protocol 0 cannot be asked to release the partition.
         if not flow.held:
             return True
         at = self.draining.get(key)

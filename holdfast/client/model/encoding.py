@@ -123,7 +123,7 @@ def _encoder(kind: Any) -> Callable[[Any], bytes]:
             lambda model: model.model_dump(),
         )
     if needs_pydantic(kind):
-        from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
+        from pydantic import TypeAdapter  # noqa: PLC0415  (pydantic is optional)
 
         adapter = TypeAdapter(kind)
         return _without_nan(
@@ -193,7 +193,7 @@ def _to_plain(value: object) -> object:
     kind: Any = type(value)
     if not is_pydantic(kind):
         return _convert(value)
-    from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
+    from pydantic import TypeAdapter  # noqa: PLC0415  (pydantic is optional)
 
     found = TypeAdapter(kind).dump_python(value)
     return None if type(found) is kind else found  # Pydantic leaves some types, such as URLs, unchanged.

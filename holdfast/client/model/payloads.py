@@ -182,7 +182,7 @@ def _as_text(value: bytes) -> str:
 
 
 def _pydantic_decoder(kind: Any) -> Decoder:
-    from pydantic import TypeAdapter, ValidationError  # noqa: PLC0415  (the user's type has brought it)
+    from pydantic import TypeAdapter, ValidationError  # noqa: PLC0415  (pydantic is optional)
 
     try:
         validate = TypeAdapter(kind).validate_json

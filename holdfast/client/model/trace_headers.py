@@ -33,7 +33,7 @@ def make_inject(enabled: bool, *, unsampled: bool = True) -> Inject:
     """
     if not enabled:
         return no_context
-    from opentelemetry.trace import INVALID_SPAN, get_current_span  # noqa: PLC0415  (only when wanted)
+    from opentelemetry.trace import INVALID_SPAN, get_current_span  # noqa: PLC0415  (a lazy import)
 
     def inject() -> Headers | None:
         span = get_current_span()
@@ -63,7 +63,7 @@ def extract(headers: Headers) -> Context | None:
     }
     if TRACEPARENT not in carrier:
         return None
-    from opentelemetry.trace import get_current_span  # noqa: PLC0415  (only when there is something to read)
+    from opentelemetry.trace import get_current_span  # noqa: PLC0415  (a lazy import)
     from opentelemetry.trace.propagation.tracecontext import (  # noqa: PLC0415
         TraceContextTextMapPropagator,
     )

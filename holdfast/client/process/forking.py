@@ -35,7 +35,7 @@ class Threaded(Protocol):
 
     @property
     def loop(self) -> Any:
-        """The event loop."""
+        """Return the event loop."""
 
     def disconnect(self, seconds: float) -> None:
         """Close the gRPC channels until the next call, waiting at most ``seconds``."""
@@ -49,7 +49,7 @@ class Connected(Protocol):
 
     @property
     def loop(self) -> Any:
-        """The event loop."""
+        """Return the event loop."""
 
 
 class Forks:
@@ -141,7 +141,7 @@ class Forks:
         for connection in list(self._connections):
             for task in asyncio.all_tasks(connection.loop):
                 self._kept.append(task)
-                task._log_destroy_pending = False  # type: ignore[attr-defined]  # it goes on in the parent
+                task._log_destroy_pending = False  # type: ignore[attr-defined]  # The parent still runs it.
         if self._running:
             gc.freeze()
         self._connections, self._clients = WeakSet(), WeakSet()

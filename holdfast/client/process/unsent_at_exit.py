@@ -92,7 +92,7 @@ class ExitGuard:
         if multiprocessing.process.parent_process() is None:
             atexit.register(self.finish)
         else:  # A child of multiprocessing exits without running the functions of atexit.
-            from multiprocessing.util import Finalize  # noqa: PLC0415  (only there)
+            from multiprocessing.util import Finalize  # noqa: PLC0415  (only such a child needs it)
 
             Finalize(None, self.finish, exitpriority=1)
 
@@ -114,7 +114,7 @@ def exit_guard() -> ExitGuard:
 
 
 def _after_fork() -> None:
-    global _own  # noqa: PLW0603  (the parent's records are the parent's)
+    global _own  # noqa: PLW0603  (a child must not report its parent's records)
     _inherited.append(_own)  # The guard is kept, because a child must not free gRPC's objects.
     _own = ExitGuard()
 

@@ -37,7 +37,7 @@ class _Counter:
             self._counts[key] = self._counts.get(key, 0) + amount
 
     def _observe(self, _: CallbackOptions) -> list[Observation]:
-        from opentelemetry.metrics import Observation  # noqa: PLC0415  (as the others)
+        from opentelemetry.metrics import Observation  # noqa: PLC0415  (a lazy import)
 
         with self._lock:
             return [Observation(count, dict(key)) for key, count in self._counts.items()]
@@ -165,7 +165,7 @@ def client_metrics() -> ClientMetrics | None:
     """Make the instruments; None: the program has set up no meter provider, or one that does nothing."""
     from opentelemetry import metrics  # noqa: PLC0415  (only when a client is opened)
 
-    global _made  # noqa: PLW0603  (counters are asked for as long as the provider lives)
+    global _made  # noqa: PLW0603  (instruments live as long as their provider)
     provider = metrics.get_meter_provider()
     # OpenTelemetry's placeholder provider has no public class, so it is recognised by name.
     if isinstance(provider, metrics.NoOpMeterProvider) or type(provider).__name__ == "_ProxyMeterProvider":

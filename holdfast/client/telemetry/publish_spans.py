@@ -53,7 +53,7 @@ class PublishSpans:
         self._headers: Headers | None = None
         self._within: bool = False
         if self._tracer is not None:
-            from opentelemetry.context import get_current  # noqa: PLC0415  (only when wanted)
+            from opentelemetry.context import get_current  # noqa: PLC0415  (a lazy import)
             from opentelemetry.trace import get_current_span  # noqa: PLC0415
 
             self._current = get_current
@@ -196,7 +196,7 @@ def _place(ack: Ack) -> dict[str, str | int]:
 
 def _tracer() -> Tracer | None:
     """Return the program's tracer, or None if tracing is not set up."""
-    from opentelemetry import trace  # noqa: PLC0415  (only when wanted)
+    from opentelemetry import trace  # noqa: PLC0415  (a lazy import)
 
     provider = trace.get_tracer_provider()
     if isinstance(provider, trace.ProxyTracerProvider | trace.NoOpTracerProvider):

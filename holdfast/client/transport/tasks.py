@@ -20,7 +20,7 @@ async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
     for task in tasks:
         try:
             task.result()
-        except BaseException as error:  # noqa: BLE001  (it was told by another way, or is of no interest)
+        except BaseException as error:  # noqa: BLE001  (the error is already reported, or irrelevant)
             # The traceback would keep gRPC's calls alive until the next garbage collection. gRPC would then
             # outlive its last client, and a fork of this process would inherit it.
             error.__traceback__ = None
