@@ -139,7 +139,7 @@ def check_filter(message: bus_pb2.GroupDefinition) -> None:
     """Check that a caller's filter, if there is one, is a condition.
 
     Raises:
-        InvalidArgumentError: it has a mistake; ``metadata["column"]`` says where.
+        InvalidArgumentError: the filter has a mistake; ``metadata["column"]`` says where.
     """
     if message.where:
         Condition(message.where)
@@ -199,7 +199,7 @@ def sources_of(message: bus_pb2.GroupDefinition) -> Definition:
     """Return a definition that has only the topics, patterns and exclusions of a message.
 
     Raises:
-        InvalidArgumentError: they are too many, or one is malformed.
+        InvalidArgumentError: there are too many names, or one is malformed.
     """
     return Definition(topics=_topics(message), patterns=_patterns(message), exclude=_exclude(message))
 
@@ -281,10 +281,10 @@ def conflict_of(field: str, wanted: Definition, has: Definition) -> GroupConflic
 
 
 def starting_at(definition: Definition, start: bus_pb2.Position | None) -> Definition:
-    """Give the definition another start; None: the first record.
+    """Give the definition another start. None means the first record.
 
     Raises:
-        InvalidArgumentError: it is an offset, or lies before 1970.
+        InvalidArgumentError: the start is an offset, or lies before 1970.
     """
     position = bus_pb2.GroupDefinition(start=start)
     return replace(
@@ -353,7 +353,7 @@ def check_sources(topics: Iterable[str], patterns: Iterable[str]) -> tuple[tuple
     """Return the topics and patterns that a route reads, checked and sorted like those of a group.
 
     Raises:
-        InvalidArgumentError: they are too many, or one is malformed.
+        InvalidArgumentError: there are too many names, or one is malformed.
     """
     message = bus_pb2.GroupDefinition(topics=topics, patterns=patterns)
     return _topics(message), _patterns(message)
@@ -363,7 +363,7 @@ def check_exclude(patterns: Iterable[str]) -> tuple[str, ...]:
     """Return what the patterns of a route leave out, checked and sorted as for a group.
 
     Raises:
-        InvalidArgumentError: they are too many, or one is malformed.
+        InvalidArgumentError: there are too many names, or one is malformed.
     """
     return _checked_patterns(list(patterns), "exclude", MAX_TOPICS)
 

@@ -46,7 +46,7 @@ class ObjectRow(msgspec.Struct, frozen=True, gc=False):
     history: bytes  # The history that has written the object.
     since_us: int  # When the object was opened, or last lost a chunk.
     is_open: bool = True  # Chunk rows may still be added.
-    size: int = 0  # 0: no chunk row has ever referred to the object.
+    size: int = 0  # This is 0 if no chunk row has ever referred to the object.
     used: int = 0  # The bytes that chunk rows refer to.
     salt: bytes = b""  # The random part of the name, from feature level 6 on.
 

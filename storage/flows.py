@@ -30,7 +30,8 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     settled_at_us: int = 0  # The log time at which a record was last settled.
     owner: str = ""  # The id of the member that owns the partition.
     #: The log index of the last entry that made the group read stored records from an offset on: a seek, or
-    #: the first position of a group with a dead-letter topic. 0: there was none since feature level 4.
+    #: the first position of a group with a dead-letter topic. It is 0 if there was none since feature level
+    #: 4.
     restart_index: int = 0
     #: The offset from which the entry at ``restart_index`` made the group read.
     restart_offset: int = 0

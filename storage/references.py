@@ -31,7 +31,7 @@ class References(NamedTuple):
 
     Attributes:
         weight: the sum of ``IndexRow.weight`` over the wanted batches; 0 unless the entry is measured.
-        size: the length of the entry; 0: it was applied below feature level 5, and is not measured.
+        size: the length of the entry, or 0 if it was applied below feature level 5, and is not measured.
     """
 
     batches: int

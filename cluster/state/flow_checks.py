@@ -47,7 +47,7 @@ def check_position(context: EntryContext, topic: TopicRow, start: log_pb2.FlowSt
     """Check an offset and return it, or the partition's start if the offset was trimmed meanwhile.
 
     Raises:
-        OffsetOutOfRangeError: it is negative or lies past the end.
+        OffsetOutOfRangeError: the offset is negative or lies past the end.
     """
     state = partition_state(context.w, topic, start.partition)
     if not 0 <= start.offset <= state.next_offset:

@@ -38,7 +38,7 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     that omits the filter keeps the group's filter.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     w, name = context.w, check_group_name(op.group)
     row = groups.read(w, name)
@@ -76,7 +76,7 @@ def delete_group(context: EntryContext, op: log_pb2.DeleteGroupOp) -> log_pb2.Op
     As long as rows are left the result says ``more``: repeat the operation.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     w, step, name = context.w, context.limits.step_rows, check_group_name(op.group)
     if not groups.exists(w, name):

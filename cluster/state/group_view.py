@@ -55,7 +55,7 @@ def stored(row: GroupRow) -> log_pb2.GroupRow:
     """Parse the protobuf part of a group's row. It is empty if the group was never defined.
 
     Raises:
-        StorageError: it does not parse.
+        StorageError: the row does not parse.
     """
     try:
         return log_pb2.GroupRow.FromString(row.definition)
@@ -67,7 +67,7 @@ def definition_of(row: GroupRow) -> Definition | None:
     """Return a group's definition, or None if the group was never defined.
 
     Raises:
-        StorageError: it does not parse.
+        StorageError: the row does not parse.
     """
     about = stored(row)
     return group_definition.check(about.definition) if about.HasField("definition") else None

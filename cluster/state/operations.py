@@ -54,7 +54,7 @@ class Operation(NamedTuple):
     Attributes:
         apply: takes the ``EntryContext`` and the field's message, and returns the result. It checks first,
             and writes only when nothing can be refused any more.
-        since: the feature that brought the operation; None: the first level knows it.
+        since: the feature that brought the operation, or None if the first level knows it.
         touches: the cached rows that ``apply`` writes directly.
         has_blob: the operation carries batches, so ``apply`` also takes the start and the length of its
             blob. Such an operation keeps the cache up to date itself, as ``append.store_append`` does.
@@ -70,7 +70,7 @@ def apply_op(context: EntryContext, op: log_pb2.Op, blob_start: int, blob_length
     """Apply an operation by its declaration.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
         StorageError, StorageFullError: the store failed.
     """
     kind = op.WhichOneof("op") or ""

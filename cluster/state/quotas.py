@@ -18,7 +18,7 @@ def change_quota(context: EntryContext, op: log_pb2.ChangeQuotaOp) -> log_pb2.Op
     """Set a quota, or remove one.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     w, wanted = context.w, op.quota
     _check_names(wanted)

@@ -40,7 +40,7 @@ def start_replay(context: EntryContext, op: log_pb2.StartReplayOp) -> log_pb2.Op
     """Create a replay and its hidden group. The same definition again changes nothing.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     w, name = context.w, check_replay_name(op.name)
     if is_repeat(w, name, op.definition):
@@ -73,7 +73,7 @@ def change_replay(context: EntryContext, op: log_pb2.ChangeReplayOp) -> log_pb2.
     """Pause or resume a replay, and set its rate.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     replay = _checked(context.w, op.name, op.checked_group)
     rate = op.rate if op.HasField("rate") else replay.row.rate
@@ -87,7 +87,7 @@ def cancel_replay(context: EntryContext, op: log_pb2.CancelReplayOp) -> log_pb2.
     """Delete a replay with its hidden group and members. A sweep deletes the group's other rows later.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     w = context.w
     replay = _checked(w, op.name, op.checked_group)

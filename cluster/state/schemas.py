@@ -19,7 +19,7 @@ def set_schema(context: EntryContext, op: log_pb2.SetSchemaOp) -> log_pb2.OpResu
     """Add a version, or change the mode of the latest one. A repeated operation changes nothing.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     topic = context.catalog.topic(context.w, op.topic_id)
     row = read_schema(context.w, topic) or schemas_pb2.SchemaVersion()

@@ -35,7 +35,7 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
     cleared partition is already fenced, but keeps its old position.
 
     Raises:
-        HoldfastError: refused, nothing was written.
+        HoldfastError: the operation was refused, and nothing was written.
     """
     w, name, step = context.w, check_group_name(op.group), context.limits.step_rows
     row = groups.read(w, name)

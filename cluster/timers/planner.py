@@ -33,7 +33,7 @@ class Step:
 
     Attributes:
         topic: None if the topic was deleted. The operation then drops its delayed records.
-        problem: why a schedule of the topic cannot fire; empty: all can.
+        problem: why a schedule of the topic cannot fire, or an empty string.
     """
 
     topic_id: int

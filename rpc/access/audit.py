@@ -46,10 +46,10 @@ class AuditEvent:
 
     Attributes:
         action: such as `create topic`.
-        target: what it is done to, such as `topic:orders`.
+        target: the changed object, such as `topic:orders`.
         details: a request, or facts in plain types.
         whole: refuse what is too long for a record, instead of leaving out details.
-        caller: who asked for it; None: the caller of this call.
+        caller: the caller that asked for the change. The default is the current caller.
     """
 
     action: str
@@ -98,7 +98,7 @@ class Auditor:
         """Frame an operation, with its record if there is a trail.
 
         Raises:
-            InvalidArgumentError: it is too long for one record.
+            InvalidArgumentError: the event is too long for one record.
         """
         trail = self._writable
         if trail is None:

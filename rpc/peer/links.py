@@ -129,7 +129,7 @@ class Link:
         return self.stream.fileno() < 0
 
     def watch(self, events: int) -> None:
-        """Have ``poll`` look for these events of the socket; 0: for none."""
+        """Have ``poll`` look for these events of the socket. With 0, the socket is not watched."""
         if events == self._events:
             return
         if not events:

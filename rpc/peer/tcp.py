@@ -3,7 +3,7 @@
 The engine's thread owns the sockets and waits in ``poll``. An inbound append wakes it directly, so
 replication and heartbeats never queue behind client load on the event loop. The broker with the smaller node
 id dials first. The other broker dials after a wait, because the first may not know it or its new address. A
-peer's new connection replaces the old one, which may be half-open, and its frames are dropped.
+peer's new connection replaces the old one, which may be half-open. The old one's frames are dropped.
 
 An inbound connection has ``HANDSHAKE_SECONDS`` to present a valid Hello of at most ``HELLO_BYTES``. At most
 ``MAX_PENDING`` such handshakes run at once.
@@ -67,12 +67,12 @@ class TcpTransport:
         cluster_id: connections of another cluster are refused.
         boot_id: this run of the process, told in the handshake.
         listen: (host, port) to listen on; port 0 picks one, see ``address``.
-            None: no listener.
+            With None, the broker does not listen.
         alone: the port is opened with the first peer, see ``set_peers``.
         client_address, peer_address: where clients and brokers reach this one, told to peers.
         clock: for dial and handshake timers.
         rng: spreads the redials.
-        tls: this broker's certificate; None: links are in plain text.
+        tls: this broker's certificate. With None, links are in plain text.
         max_frame_bytes: the largest frame accepted from a peer.
         max_backlog_bytes: the limit of unsent bytes per peer; further frames are dropped,
             which Raft repairs.

@@ -78,13 +78,13 @@ _START = Progress(0, 0, 0, Role.FOLLOWER, None)
 
 
 class Broker:
-    """One node.
+    """Runs one node.
 
     Args:
         settings: as ``settings.load`` gives them.
         on_failure: called on the loop, once, when the engine has failed; the
             broker then refuses everything and is to be stopped.
-        clock: time; None: the machine's.
+        clock: the source of time. The default is the machine's clock.
 
     Raises (by ``start``):
         PortInUseError: a port is taken.

@@ -136,7 +136,7 @@ class Ticket:
         topics: the rows of the request's topics, in the order of its parts.
         pause_ms: how long the caller is asked to pause before it sends more.
         charged: the parts that count towards the caller's quota.
-        size: the bytes that the request holds at the load shedder; None: it holds no place there.
+        size: the bytes that the request holds at the load shedder, or None if it holds no place there.
     """
 
     __slots__ = ("_intake", "_usage", "charged", "pause_ms", "priority", "size", "topics")
@@ -169,7 +169,7 @@ class Ticket:
     async def commit(
         self, write: KeyedWrite, records: Sequence[int], timeout: float, term: int = 0
     ) -> Completed | None:
-        """Propose a write until it holds no record that is stored already; None: no record was new.
+        """Propose a write again until it holds only new records. Return None if no record was new.
 
         Raises:
             OverloadedError: others go on storing the same keys; this call has stored nothing.

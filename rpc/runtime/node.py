@@ -69,10 +69,10 @@ class Node:
     Args:
         store: read in short snapshots.
         version: shown by ``GetStatus``.
-        events: where events go; None: nowhere, and nothing is measured.
+        events: the sink for events. With None, nothing is measured.
         logged_events: where the events of groups, dead letters and refused publishes go instead.
         connect: makes channels to other brokers.
-        delivery: bounds of readers and consumers; None: as the settings have them.
+        delivery: bounds of readers and consumers. The default comes from the settings.
     """
 
     #: Downloads an archived chunk for the cache. The archive's engine sets it.
@@ -170,7 +170,7 @@ class Node:
         """Propose an operation once the cluster knows it, and wait until its effects can be read here.
 
         Args:
-            event: what the audit topic records; None: no caller asked for this operation.
+            event: what the audit topic records, or None if no caller asked for this operation.
 
         Raises:
             FailedPreconditionError: the cluster is below the feature level of the operation or of a field.

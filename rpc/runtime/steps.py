@@ -80,7 +80,7 @@ class StepDriver:
         """Propose an operation, and return its result.
 
         Args:
-            term: the term in which the step was planned; 0: the step is valid in any term.
+            term: the term in which the step was planned, or 0 if the step is valid in any term.
             wait: wait until the store shows the entry, also of a refused step, so that the next plan sees it.
 
         Raises:

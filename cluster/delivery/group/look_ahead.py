@@ -41,7 +41,7 @@ class LookAhead:
         self._turn = 0
 
     def next_time(self, now: float) -> float | None:
-        """Return the time of the next step, reserving one if needed; None: there is nothing to read."""
+        """Return the next step's time, reserving one if needed, or None if there is nothing to read."""
         if not self._state.definition.fair_by:
             return None
         if self._at is None and not self._state.gathering and self._open():

@@ -75,7 +75,8 @@ class Progress:
         if retry.state:
             flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id)
             heappush(self._dues, (retry.due_us, partition.key))
-        elif charge.dead or retry.settled or offset in flow.window:  # It is dead or settled.
+        # The record has become a dead letter, or was settled meanwhile.
+        elif charge.dead or retry.settled or offset in flow.window:
             flow.settled_in_log([(offset, offset + 1)])
             return charge.dead
         elif charge.by_filter:

@@ -42,7 +42,7 @@ class Replaying:
     Attributes:
         ends: for each topic id, the offset at which the window of each partition ends.
         with_gaps: the partitions whose windows leave out records that the live group had not settled.
-        wake_at: when the rate allows more records; None: no member waits for that.
+        wake_at: when the rate allows more records, or None if no member waits for that.
     """
 
     def __init__(self, replay: StoredReplay, now: float) -> None:
@@ -66,7 +66,7 @@ class Replaying:
         self._paused, self._rate = row.paused, row.rate
 
     def allowance(self, now: float) -> int | None:
-        """Return how many records may be sent now; None: any number. With 0, ``wake_at`` is set."""
+        """Return how many records may be sent now, or None for no limit. With 0, ``wake_at`` is set."""
         if self._paused:
             return 0
         if not self._rate:

@@ -43,7 +43,8 @@ _TOO_OFTEN = "given back too often"
 #: The maximum of acks, nacks, extensions and offset runs in a Settle. Each may need a refusal of its own.
 MAX_ITEMS = 16_384
 
-#: The maximum of offsets in a Settle. A run counts as at most ``_MOST_HELD``, a partition's most in flight.
+#: The maximum of offsets in a Settle. A run counts as at most ``_MOST_HELD`` offsets, because a partition has
+#: no more in flight.
 MAX_NAMED = 2_000_000
 _MOST_HELD = 200_000
 _FEW = MAX_NAMED // _MOST_HELD
@@ -299,7 +300,7 @@ def _check_length(named: list[bus_pb2.OffsetRuns], nacks: int) -> None:
     """Refuse a Settle so large that it would hold up other members.
 
     Raises:
-        InvalidArgumentError: it has too many items, or names too many offsets.
+        InvalidArgumentError: the Settle has too many items, or names too many offsets.
     """
     items = len(named) + nacks + sum(len(of.runs) for of in named) // 2
     if items <= _FEW:

@@ -76,8 +76,8 @@ class Skipping:
         The flow must have room for at least one record.
 
         Returns:
-            The work that this took. 0: nothing was judged, because the group is about to be rebuilt with
-            another filter. None: nothing was judged, and the group needs another turn of the budget.
+            The work that this took. With 0, nothing was judged, because the group is about to be rebuilt with
+            another filter. With None, nothing was judged, and the group needs another turn of the budget.
 
         Raises:
             DamagedRowError: the batch is damaged on this node.

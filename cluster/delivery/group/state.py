@@ -99,7 +99,7 @@ class GroupState:
     # -- who reads what -----------------------------------------------------
 
     def read_by(self, member: str) -> Collection[int] | None:
-        """Return the ids of the topics that a member with a stream reads; None: all."""
+        """Return the ids of the topics that a member with a stream reads, or None if it reads all."""
         session = self.members.sessions.get(member)
         if session is None or all(session.hello.reads(row.name) for row in self.topics.values()):
             return None
@@ -123,7 +123,7 @@ class GroupState:
     # -- partitions ---------------------------------------------------------
 
     def add(self, key: PartitionKey) -> GroupPartition | None:
-        """Add a partition unless it is known, and return it; None: the group does not read its topic."""
+        """Add a partition unless it is known, and return it, or None if the group does not read its topic."""
         topic = self.topics.get(key[0])
         known = self.partitions.get(key)
         if topic is None or known is not None:

@@ -52,7 +52,7 @@ class GroupRows(msgspec.Struct):
         definition: None if the group has only committed offsets, and was never defined.
         flows: the rows of the partitions in which the group has a position.
         created_us: the time of creation, which tells the group from a deleted one of the same name.
-        replay: the name of its latest named replay; empty: it has none.
+        replay: the name of its latest named replay, or an empty string.
     """
 
     generation: int

@@ -27,7 +27,8 @@ class Lookups(Generic[_K, _V]):
         """Return ``find`` of each key, and forget the results.
 
         Raises:
-            NotLoadedError: of the first key that lacks a chunk. Call again after the fetch.
+            NotLoadedError: a key lacks its chunk, and the first such key is reported. Call again after the
+                fetch.
         """
         misses: list[NotLoadedError] = []
         for key in keys:

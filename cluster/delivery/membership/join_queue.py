@@ -50,7 +50,7 @@ class JoinQueue:
         """Admit queued streams in order, and end those whose request cannot be met.
 
         Args:
-            has: the group's definition; None: it has none, or there is no such group.
+            has: the group's definition, or None if it has none, or there is no such group.
             implicit: the group was made for a member that defined nothing.
             empty: the group has no members.
             missing: the group's topics that do not exist.

@@ -50,7 +50,7 @@ class Rebalance:
         group: the group's name.
         members: its sessions and seats.
         within: how long a member may take to finish its records of a partition that moves, in seconds.
-        reads: the ids of the topics that a member with a stream reads; None: all.
+        reads: the ids of the topics that a member with a stream reads, or None if it reads all.
     """
 
     def __init__(

@@ -147,7 +147,7 @@ class Flow(FlowRows):
 
         Args:
             suspects: the offsets to charge. All other records are delivered again without a charge.
-            now: keep the leases that were extended beyond this time; None: keep none.
+            now: keep the leases that were extended beyond this time. With None, extensions are ignored.
             through: the highest lease number to end (see ``Ages.over``), or None for all leases.
 
         Returns:

@@ -44,7 +44,7 @@ class FlowRows(ABC):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.key = key
         self.topic = topic
-        #: The generation in which the current owner got the partition; 0: this ordering has no owners.
+        #: The generation in which the current owner got the partition, or 0 if there are no owners.
         self.fence = 0
         #: The last seek, by which redriven copies are skipped.
         self.restart = Restart()

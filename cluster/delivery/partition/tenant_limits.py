@@ -54,7 +54,7 @@ class TenantLimits:
 
     def redefine(self, definition: Definition) -> None:
         """Apply the limits of a definition, and have waiting tenants checked again."""
-        #: How many records a tenant may have leased at once; 0: no limit.
+        #: How many records a tenant may have leased at once, or 0 for no limit.
         self.concurrency = definition.tenant_concurrency
         rate, seconds = definition.tenant_rate, definition.tenant_rate_seconds
         self._interval = seconds / rate if rate else 0.0

@@ -92,7 +92,7 @@ class Settling:
 
     def __init__(self, group: str, limits: StateLimits, delay: float, short: float) -> None:
         self.in_flight: Settlement | None = None
-        #: Describes the latest record on which the filter failed; None: no failures are to be counted.
+        #: Describes the latest record on which the filter failed, or None if no failures are to be counted.
         self.filter_failure: log_pb2.FilterFailure | None = None
         #: The group is a named replay that counts its outcomes.
         self.counts_handled = False

@@ -84,7 +84,7 @@ class GroupSetup:
         self._next_warning: dict[str, float] = {}
 
     async def recover(self, connection: Connection, error: HoldfastError) -> GroupDefinition | None:
-        """Handle a refusal, and return the definition to join with next; None: the refusal is final.
+        """Handle a refusal, and return the definition to join with next, or None if the refusal is final.
 
         Raises:
             GroupConflictError: this worker must not make the change; the message names the command to run.

@@ -178,7 +178,7 @@ class JobQueues:
         return gone
 
     def remove(self, meant: Callable[[Job], bool], queue_id: QueueId | None) -> list[Job]:
-        """Remove and return the matching jobs; ``queue_id`` names their queue, None: any."""
+        """Remove and return the matching jobs of one queue, or of all queues if ``queue_id`` is None."""
         if not self.waiting:
             return []
         gone: list[Job] = []

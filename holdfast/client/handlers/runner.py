@@ -76,7 +76,7 @@ class Runner:
         transaction: needed by handlers of ``exactly_once`` groups.
         timers: the clock for timeouts, breakers and grace periods. The default is the event loop.
         links: see ``Spans``.
-        join_replay: makes the runner of a named replay; None: this runner joins no replay.
+        join_replay: makes the runner of a named replay, or None if this runner joins no replay.
         live: the runner of the live records, if this one runs a replay beside it.
         scope: what the handlers of the worker share.
 

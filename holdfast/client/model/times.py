@@ -69,7 +69,7 @@ def duration_us(duration: Duration, field: str) -> int:
     """Convert a duration to microseconds. What does not fit 64 bits becomes the largest number.
 
     Raises:
-        InvalidArgumentError: it is no duration, or is not finite.
+        InvalidArgumentError: the value is not a duration, or is not finite.
     """
     if isinstance(duration, timedelta):
         return max(_MIN, min(duration // _MICROSECOND, _MAX))

@@ -133,7 +133,7 @@ class ClientMetrics:
         """Count records that were published together.
 
         Args:
-            server: the broker's address; empty: they were sent to none.
+            server: the broker's address, or an empty string if the records were never sent.
         """
         about = _about("send", topic, server)
         if error is not None:
@@ -162,7 +162,7 @@ _made: tuple[MeterProvider, ClientMetrics] | None = None
 
 
 def client_metrics() -> ClientMetrics | None:
-    """Make the instruments; None: the program has set up no meter provider, or one that does nothing."""
+    """Make the instruments, or None if the program has set up no meter provider, or one that does nothing."""
     from opentelemetry import metrics  # noqa: PLC0415  (only when a client is opened)
 
     global _made  # noqa: PLW0603  (instruments live as long as their provider)

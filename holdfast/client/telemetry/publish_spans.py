@@ -36,7 +36,7 @@ class PublishSpans:
 
     Attributes:
         started: the span that the last call of ``begin`` made, if any. The caller must end it.
-        server: address of the broker that records are sent to; empty: not known.
+        server: address of the broker that records are sent to, or an empty string if it is unknown.
     """
 
     def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:

@@ -7,8 +7,7 @@ from collections.abc import Callable
 
 from holdfast.errors import HoldfastError, OverloadedError, StorageFullError, UnavailableError
 
-#: A broker's request to wait is capped at these seconds, because it may be wrong or unfit for an older
-#: client.
+#: A requested wait is capped at these seconds, because the broker may be wrong, or newer than this client.
 _LONGEST_HINT = 30.0
 
 

@@ -55,7 +55,7 @@ class ReturningMembers:
         It is not enough to refuse its claims: a released client acks such offsets when they come again.
 
         Raises:
-            HistoryChangedError: it names another history.
+            HistoryChangedError: the member names another history.
             FencedError: it names none, was welcomed before the restore, and may still hold records.
         """
         if start.history:

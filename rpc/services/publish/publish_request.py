@@ -188,7 +188,8 @@ class PublishEncoder:
             raise invalid("record.timestamp_us", "the due time becomes the event time; leave it out")
         largest = min(topic.max_record_bytes or self._limits.max_record_bytes, max_bytes)
         if not record.headers and record.ByteSize() <= min(largest, self._limits.max_key_bytes):
-            return records_pb2.Record(key=record.key, value=record.value)  # It can exceed no limit.
+            # So small a record exceeds no limit.
+            return records_pb2.Record(key=record.key, value=record.value)
         headers = [(header.name, header.value) for header in record.headers]
         batch = encode_batch([record.value], [record.key], None, [headers])
         check_batch(batch, self._limits, max_record_bytes=largest)
