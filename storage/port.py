@@ -134,10 +134,10 @@ class Writer(Reader, Protocol):
 class Usage:
     """Describes the store's use of space, in bytes."""
 
-    used: int  # pages in use in the environment
-    quota: int  # the bound Holdfast keeps below the map size
-    disk_free: int  # free in the file system
-    reusable: int = 0  # freed pages inside the environment: room without growing the file
+    used: int  # The size of the environment's pages in use.
+    quota: int  # The limit for ``used``, which is below the map's size.
+    disk_free: int  # The free space of the file system.
+    reusable: int = 0  # The size of freed pages, which can be reused without growing the file.
 
     def room(self, reserve: int) -> int:
         """Return the room within quota and disk after ``reserve``; negative if that does not fit.

@@ -106,12 +106,12 @@ class Policy:
         return self._rules
 
     async def catch_up(self) -> None:
-        """Return when ``may`` knows the grants that this node's store shows."""
+        """Reload the grants if they are enforced and have changed."""
         if self.required:
             await self.read_anew()
 
     async def read_anew(self) -> None:
-        """Return when ``rules`` holds the grants that this node's store shows, even if nobody needs them.
+        """Reload the grants if they have changed, even if they are not enforced.
 
         Raises:
             DeadlineExceededError: the store is far behind.

@@ -90,7 +90,7 @@ class LeaderJobs:
         self._tasks = [asyncio.create_task(self._run(job), name=f"holdfast-{job.name}") for job in self.jobs]
 
     async def close(self) -> None:
-        """Stop the tasks; what they have proposed goes on."""
+        """Stop the tasks. Operations that they have already proposed may still commit."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -50,7 +50,7 @@ class Skips(Protocol):
     """Describes how a group skips records; see ``group/skipping.py``."""
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
-        """Tell whether records have to be judged before the cursor passes them."""
+        """Tell whether the group may skip unread records, so that each must first be checked (judged)."""
         ...
 
     def pass_removed(self, reader: Reader, flow: Flow, state: PartitionState, now: float) -> bool:

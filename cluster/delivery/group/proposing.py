@@ -252,7 +252,7 @@ class Proposing:
             return 0 if partition is None else state.fence_of(partition)
 
         def row(key: PartitionKey, offset: int) -> object:
-            """Return the fields that tell versions of a record's retry row apart; None: it has no row."""
+            """Return the fields that identify the version of a record's retry row, or None."""
             partition = state.partitions.get(key)
             found = None if partition is None else partition.flow.retrying.get(offset)
             return None if found is None or not found.stored else (found.attempts, found.state, found.due_us)

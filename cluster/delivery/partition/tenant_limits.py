@@ -47,7 +47,8 @@ class TenantLimits:
         self._due: dict[int, float] = {}
         self._waits: dict[int, dict[Waits, None]] = {}
         self._times: list[tuple[float, int]] = []
-        #: When each tenant's last retry began, and until when its first attempts then go first.
+        #: For each tenant: when its last retry began, and until when its new records take priority over
+        #: retries.
         self._retried: dict[int, tuple[float, float | None]] = {}
         self._served = 0.0  # The last record was delivered at this time.
         self.redefine(definition)

@@ -44,9 +44,9 @@ class ReleasedPeers:
         return all(voter.node_id in granted for voter in self._pair(self._core.commit_index))
 
     def delay_removal(self, index: int) -> bool:
-        """Tell whether the broker that the entry at ``index`` removes must stay, although that is committed.
+        """Tell whether a broker must keep running although its removal at ``index`` is committed.
 
-        If two voters remain, a released broker counts on the removed one until it has applied the removal.
+        If two voters remain, one of release 0.2 to 0.4 relies on that broker until it applies the removal.
         """
         if not self._may_take_part or len(self._roster.voters) != 1:
             return False
