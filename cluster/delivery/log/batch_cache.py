@@ -18,6 +18,10 @@ from holdfast.storage.port import Reader
 
 #: The memory that a record takes beside its bytes: three objects, their list slots, a hash.
 _RECORD_OVERHEAD = 200
+#: The memory that even a batch of one record takes: its message's arena, its index row, its lists.
+_BATCH_OVERHEAD = 3_000
+#: The cache remembers the last rewrite of at most this many partitions more than it has entries for.
+_SPARE_PARTITIONS = 1_024
 #: The approximate bytes of a record's framing in a message.
 _FRAME = 16
 #: Records up to this average size are kept encoded as well. For larger ones that would save little time.
@@ -98,6 +102,7 @@ class Columns:
         self._is_small = content <= _SMALL * batch.count
         #: Its approximate memory, in bytes: values are held both in the decoded message and as objects.
         self.size = (3 if self._is_small else 2) * content + _RECORD_OVERHEAD * batch.count
+        self.size += _BATCH_OVERHEAD
         if (headers := batch.header_column) is not None:
             self.size += 3 * sum(map(len, headers.bodies)) + _RECORD_OVERHEAD * len(headers.bodies)
 
@@ -186,6 +191,9 @@ class BatchCache:
         if self._rewritten_at.get(key, 0) != rewritten_at:
             for base in self._bases.pop(key, ()):
                 self.bytes -= self._entries.pop((*key, base)).size
+            if len(self._rewritten_at) >= len(self._bases) + _SPARE_PARTITIONS:
+                # No eviction removes a partition that has no entries, such as one of a deleted topic.
+                self._rewritten_at = {k: at for k, at in self._rewritten_at.items() if k in self._bases}
             self._rewritten_at[key] = rewritten_at
 
     def at(self, reader: Reader, topic_id: int, partition: int, offset: int, ahead: int = 0) -> Columns:
