@@ -8,6 +8,7 @@ from collections.abc import Hashable, Sequence
 from operator import attrgetter
 
 from holdfast.cluster.delivery.dead_letters.copies import find_copies
+from holdfast.cluster.delivery.log.batch_cache import BATCH_OVERHEAD
 from holdfast.cluster.delivery.log.slices import Slice, join_following, read_slice
 from holdfast.common.redrives import may_have_copies
 from holdfast.conditions import Subject
@@ -21,8 +22,10 @@ from holdfast.storage.port import Reader
 Key = tuple[int, int]
 
 _CACHE_BYTES = 16 << 20
-#: The memory that a decoded record takes beside its value.
+#: The memory that a decoded record takes beside its bytes.
 _RECORD_OVERHEAD = 300
+#: The memory of a joined batch's index row, and of its place in the cache.
+_ROW_OVERHEAD = 600
 
 _BASE_OFFSET, _APPENDED_AT = attrgetter("base_offset"), attrgetter("appended_at")
 
@@ -41,7 +44,8 @@ class SourceBatch:
         self.rows = stored.joined or (row,)
         self.rewritten_at = rewritten_at
         self.columns = decode_batch(stored.data)
-        self.size = sum(map(len, self.columns.values)) + _RECORD_OVERHEAD * row.count
+        self.size = self.columns.size + _RECORD_OVERHEAD * row.count
+        self.size += BATCH_OVERHEAD + _ROW_OVERHEAD * len(stored.joined)
         #: The indexes of the redriven copies whose originals compaction may have removed.
         self.compacted: set[int] = set()
         self._subjects: list[Subject | None] = [None] * row.count

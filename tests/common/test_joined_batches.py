@@ -129,7 +129,7 @@ def test_joined_reads_give_the_same_records_and_stop_at_the_same_damage(seed):
 @pytest.mark.parametrize("seed", range(6))
 def test_the_cache_gives_the_same_records_in_any_order(seed):
     rng = random.Random(seed)
-    log, cache, joined = random_log(rng), BatchCache(20_000), 0
+    log, cache, joined = random_log(rng), BatchCache(60_000), 0
     for offset, *expected in rng.choices(read(log.w, 0, **UNLIMITED), k=150):
         columns = cache.at(log.w, 1, 0, offset, rng.randrange(30))
         assert [columns.append_time_at(offset), *fields(columns.batch, offset - columns.base)] == expected

@@ -19,7 +19,7 @@ from holdfast.storage.port import Reader
 #: The memory that a record takes beside its bytes: three objects, their list slots, a hash.
 _RECORD_OVERHEAD = 200
 #: The memory that even a batch of one record takes: its message's arena, its index row, its lists.
-_BATCH_OVERHEAD = 3_000
+BATCH_OVERHEAD = 3_000
 #: The cache remembers the last rewrite of at most this many partitions more than it has entries for.
 _SPARE_PARTITIONS = 1_024
 #: The approximate bytes of a record's framing in a message.
@@ -102,7 +102,7 @@ class Columns:
         self._is_small = content <= _SMALL * batch.count
         #: Its approximate memory, in bytes: values are held both in the decoded message and as objects.
         self.size = (3 if self._is_small else 2) * content + _RECORD_OVERHEAD * batch.count
-        self.size += _BATCH_OVERHEAD
+        self.size += BATCH_OVERHEAD
         if (headers := batch.header_column) is not None:
             self.size += 3 * sum(map(len, headers.bodies)) + _RECORD_OVERHEAD * len(headers.bodies)
 

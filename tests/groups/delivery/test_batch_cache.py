@@ -1,8 +1,11 @@
-"""The cache of decoded batches keeps to its limit, whatever passes through it."""
+"""The caches of decoded batches keep to their limits, whatever passes through them."""
 
 import tracemalloc
 
+import pytest
+
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.routing import source
 from tests.support.routing_kit import Routed, record
 
 
@@ -25,6 +28,21 @@ def test_batches_of_one_small_record_stay_within_the_limit():
     def read():
         for offset in range(400):
             cache.at(log.w, 1, 0, offset)
+
+    assert kept_bytes(read) < limit
+
+
+@pytest.mark.parametrize("joined", [1, 20])
+def test_the_cache_of_routes_stays_within_its_limit_too(joined, monkeypatch):
+    log, limit, sources = Routed("t"), 100_000, source.Sources()
+    monkeypatch.setattr(source, "_CACHE_BYTES", limit)
+    for _ in range(400):
+        log.publish("t", record(b"small"))
+
+    def read():
+        for offset in range(0, 400, joined):
+            sources.batch(log.w, "t", sources.head(log.w, (1, 0), offset), joined)
+            sources.begin()
 
     assert kept_bytes(read) < limit
 

@@ -108,7 +108,7 @@ class GroupModel(RuleBasedStateMachine):
 
     def _lead(self) -> None:
         self.group = OneGroup(self.definition)
-        self.cache = BatchCache(2_000)
+        self.cache = BatchCache(12_000)
         for number in range(PARTITIONS):
             self.group.open(self.log, number)
         self._share_out()
