@@ -172,7 +172,7 @@ class BatchCache:
     before records are served from it. An entry that is larger than the bound is kept alone.
 
     Args:
-        max_bytes: of all entries together, about.
+        max_bytes: the approximate limit for all entries together.
     """
 
     def __init__(self, max_bytes: int = 32 << 20) -> None:
@@ -204,7 +204,7 @@ class BatchCache:
                 up to that number.
 
         Raises:
-            DamagedRowError: it is missing or damaged.
+            DamagedRowError: the batch is missing or damaged.
         """
         columns = self.cached(topic_id, partition, offset)
         if columns is None:
@@ -253,7 +253,7 @@ def read_tenants(
         ahead: as for ``BatchCache.at``.
 
     Raises:
-        DamagedRowError: it is missing or damaged.
+        DamagedRowError: the batch is missing or damaged.
     """
     stored = _read(reader, topic_id, partition, offset, offset + ahead)
     return TenantColumn(stored.first, decode_batch(stored.data), fair_by)
