@@ -13,6 +13,7 @@ from holdfast.client.transport.endpoint import TRANSACT, Endpoint, Method
 from holdfast.client.transport.failures import failure_of, rpc_failure
 from holdfast.client.transport.history import KnownHistory
 from holdfast.common.alarm import Alarm
+from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 
 _TRANSACT_MANY: Method[bus_pb2.TransactManyRequest, bus_pb2.TransactManyResponse] = Method(
@@ -74,6 +75,8 @@ class SharedRequests:
                 return answer
             if changes != self._history.changes or endpoint.dropped:
                 raise endpoint.foreign()
+            if endpoint.closed:
+                raise UnavailableError(f"the connection to broker {endpoint.address} was closed; retry")
             return await endpoint.unary(TRANSACT, request, max(own.deadline - loop.time(), 0.001))
         except TimeoutError:
             raise rpc_failure("Deadline Exceeded", grpc.StatusCode.DEADLINE_EXCEEDED) from None
