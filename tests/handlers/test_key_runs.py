@@ -267,3 +267,23 @@ async def test_a_batch_waits_only_without_a_backlog(bus, options) -> None:
     await publish(bus, 3, 3)
     await bus.advance(4)
     assert len(batches) == 20
+
+
+@pytest.mark.parametrize("cause", ["early ack", "tenants share a key"])
+async def test_records_that_wait_behind_a_slow_call_lose_no_attempt(bus, cause) -> None:
+    options = {} if cause == "early ack" else {"fair_by": "tenant", "concurrency": 2}
+
+    @bus.subscriber("t", group="g", ordering="key", **options)
+    async def handle(record: Record) -> None:
+        if record.value == b"slow":
+            if cause == "early ack":
+                record.ack()
+            await bus.clock.sleep(15)
+
+    await publish(bus, 40, 40)
+    await bus.settle()
+    async with bus.transaction() as transaction:
+        for name in ("slow", "a", "b"):
+            transaction.publish("t", name.encode(), "k" if options else name, headers={"tenant": name})
+    await bus.advance(30)
+    assert bus.attempts("g") == [1] * 43

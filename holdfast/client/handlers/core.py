@@ -598,9 +598,11 @@ class RunnerCore:
             out.append(Resize(prefetch.size))
         for job in self._running:
             job.since = now
-        keep = prefetch.size - sum(not job.lost for job in self._records_at_work())
-        surplus = self._queues.trim(keep, max(2, prefetch.size // self._options.at_once))
-        out += [Settle(job.record, LET_GO) for job in surplus]
+        if prefetch.give_backs_left:
+            keep = prefetch.size - sum(not job.lost for job in self._records_at_work())
+            if surplus := self._queues.trim(keep, max(2, prefetch.size // self._options.at_once)):
+                prefetch.give_backs_left -= 1
+                out += [Settle(job.record, LET_GO) for job in surplus]
         self._may_hoard = prefetch.size > prefetch.least
 
     def _drop_waiting(self, out: list[Decision]) -> None:

@@ -8,6 +8,9 @@ _MAX_RECORDS = 2_000
 _MAX_GROWTH = 4
 #: A worker that has run out of records reviews its size after this many calls already.
 _FEW_CALLS = 4
+#: After shrinking, a worker gives records back at most this often, which covers deliveries on their way.
+#: Records that still return have to stay, because brokers count many releases of a record as a failure.
+_GIVE_BACKS = 5
 
 
 class Prefetch:
@@ -20,6 +23,7 @@ class Prefetch:
 
     def __init__(self, least: int, at_once: int) -> None:
         self.size = self.least = least
+        self.give_backs_left = 0
         self._at_once = at_once
         #: The size is reviewed when this many records have been handled.
         self._awaited = least
@@ -60,4 +64,6 @@ class Prefetch:
     def _resize(self, size: int) -> bool:
         before, self.size, self._was_reviewed = self.size, size, True
         self._awaited, self._calls, self._seconds = self._handled + size, 0, 0.0
+        if size < before:
+            self.give_backs_left = _GIVE_BACKS
         return size != before
