@@ -664,18 +664,20 @@ class Assignment(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ..., max_lease_ms: _Optional[int] = ...) -> None: ...
 
 class AssignedPartition(_message.Message):
-    __slots__ = ("topic", "partition", "start_offset", "slot", "fence")
+    __slots__ = ("topic", "partition", "start_offset", "slot", "fence", "seek_generation")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
+    SEEK_GENERATION_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     start_offset: int
     slot: int
     fence: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., slot: _Optional[int] = ..., fence: _Optional[int] = ...) -> None: ...
+    seek_generation: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., slot: _Optional[int] = ..., fence: _Optional[int] = ..., seek_generation: _Optional[int] = ...) -> None: ...
 
 class Revoking(_message.Message):
     __slots__ = ("slots", "within_ms")

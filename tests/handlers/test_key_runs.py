@@ -287,3 +287,21 @@ async def test_records_that_wait_behind_a_slow_call_lose_no_attempt(bus, cause) 
             transaction.publish("t", name.encode(), "k" if options else name, headers={"tenant": name})
     await bus.advance(30)
     assert bus.attempts("g") == [1] * 43
+
+
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+@pytest.mark.parametrize("has_heard", [True, False])
+async def test_a_run_from_before_a_seek_does_not_count_at_a_new_leader(
+    bus, client, monkeypatch, semantics, has_heard
+) -> None:
+    worker(bus, calls := [], semantics=semantics)
+    await publish(bus, 10)
+    await bus.advance(4.5)
+    with monkeypatch.context() as patch:
+        if not has_heard:
+            patch.setattr(MemberStream, "_hear", lambda *_: None)
+        await client.seek_group("g", "t", "earliest")
+        await bus.advance(0.1 if has_heard else 1)
+    bus.restart_broker()
+    await bus.advance(30)
+    assert calls[-10:] == [(n, 1) for n in ALL]

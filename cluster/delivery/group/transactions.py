@@ -109,7 +109,7 @@ class Transactions:
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)
             if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # After a seek the partition has a new slot, and the transaction's floor is outdated.
+                # A seek gives an owned partition a new slot, and outdates the transaction's floor.
                 same_slot = partition.slot == claim.partitions[partition]
                 if same_slot and claim.floors.get(flow.key) == flow.window.floor:
                     flow.durable = flow.window.floor

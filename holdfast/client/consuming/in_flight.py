@@ -105,6 +105,10 @@ class InFlightRecords:
         self._late: dict[Place, set[int]] = {}
         #: The unclaimed offsets that the application was working on when a connection broke.
         self._unclaimed: dict[Place, set[int]] = {}
+        self._seek_generations: dict[Place, int] = {}
+        #: These offsets were in flight during a seek, and have not been delivered since. A new leader would
+        #: let their claims (lease 0) settle them, ahead of the earlier records that the seek brings back.
+        self._before_seek: dict[Place, set[int]] = {}
 
     # -- from the broker --------------------------------------------------------------
 
@@ -122,6 +126,8 @@ class InFlightRecords:
                 offsets = self.ack_late(slot, lease, offsets)
             if self._unclaimed:
                 self._unclaimed.get(slot.place, set()).difference_update(offsets)
+            if self._before_seek:
+                self._before_seek.get(slot.place, set()).difference_update(offsets)
             slot.open.update(zip(offsets, repeat(lease << 1)))
             self.open += len(slot.open) - before
         return slot
@@ -140,7 +146,7 @@ class InFlightRecords:
 
     def _note_late(self, place: Place, offsets: Iterable[int]) -> None:
         late = self._late.setdefault(place, set())
-        late.update(offsets)
+        late.update(set(offsets) - self._before_seek.get(place, set()))
         if not late or len(late) > MAX_LATE:
             del self._late[place]
 
@@ -214,6 +220,10 @@ class InFlightRecords:
                 self.slots[number] = self.by_place[slot.place] = slot
             else:
                 self.slots[number].fence = part.fence
+            if self._seek_generations.get((part.topic, part.partition)) not in (None, part.seek_generation):
+                self._note_seek(self.slots[number])
+        self._seek_generations = {self.slots[n].place: part.seek_generation for n, part in wanted.items()}
+        self._before_seek = {place: old for place, old in self._before_seek.items() if place in self.by_place}
         if self._kept is not None:
             self._take_up(self._kept)
             self._kept = None
@@ -223,6 +233,13 @@ class InFlightRecords:
         for place in [place for place in (*self._late, *self._unclaimed) if place not in self.by_place]:
             self._late.pop(place, None)
             self._unclaimed.pop(place, None)
+
+    def _note_seek(self, slot: Slot) -> None:
+        """Remember the unconfirmed records of a partition that a seek has moved."""
+        sent = [offsets for said in self._told.values() for of, offsets, _ in said if of is slot]
+        claimed = self._held.get(slot.place, {})
+        self._before_seek[slot.place] = set(slot.open).union(claimed, *sent, *slot.acked.values())
+        self._late.pop(slot.place, None)
 
     def disconnect(self) -> list[bus_pb2.Holding]:
         """Drop the state of a lost connection, and return the records that the next one claims."""
@@ -468,7 +485,9 @@ class InFlightRecords:
         """Return the slot and the lease of an open record."""
         slot = self.by_place.get((topic, partition))
         value = None if slot is None else slot.open.get(offset)
-        return None if slot is None or value is None else (slot.number, value >> 1)
+        if slot is None or value is None or offset in self._before_seek.get(slot.place, ()):
+            return None
+        return slot.number, value >> 1
 
     def unsettled(self, place: Place) -> Iterable[int]:
         """Return the offsets of an assigned partition for which an outcome would still count."""
@@ -516,6 +535,8 @@ class InFlightRecords:
         told: list[tuple[Slot, Sequence[int], Outcome]] = []
         items = 0
         for slot in self.slots.values():
+            if 0 in slot.acked:
+                self._release_claims_before_seek(slot)
             for lease, acked in slot.acked.items():
                 acked.sort()
                 for offsets, base, runs in _portions(acked):
@@ -539,6 +560,14 @@ class InFlightRecords:
         if releases:
             found.append(self._numbered(bus_pb2.Settle(), [], releases))
         return found
+
+    def _release_claims_before_seek(self, slot: Slot) -> None:
+        """Replace the acks of claimed records that were delivered before a seek with releases."""
+        for offset in slot.acked.pop(0):
+            if offset in self._before_seek.get(slot.place, ()):
+                self._nack(slot, 0, offset, _RELEASE)
+            else:
+                slot.acked.setdefault(0, []).append(offset)
 
     def _numbered(
         self,
