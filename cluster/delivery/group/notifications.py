@@ -167,7 +167,7 @@ class Notifications:
             self.tell_pause(self._state.sessions_of(partition), partition, flow.pause)
 
     def tell_pause(self, sessions: Iterable[Session], partition: GroupPartition, pause: Pause | None) -> None:
-        """Tell members why a partition is paused (None: it is not), unless they know already."""
+        """Tell members that a partition has paused or, with None, resumed, unless they know already."""
         for session in sessions:
             if session.standing.get(partition.key) == pause:
                 continue

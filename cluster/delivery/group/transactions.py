@@ -22,9 +22,9 @@ from holdfast.errors import (
 )
 from holdfast.v1 import bus_pb2
 
-#: After these a transaction may have been committed.
+#: After these errors, a transaction may have been committed.
 UNKNOWN = (OutcomeUnknownError, DeadlineExceededError, InternalError)
-#: These show that the leader's copy of the group is behind the log.
+#: These errors show that the leader's copy of the group is behind the log.
 _NEWS = (AlreadySettledError, FencedError, UnknownGroupError, UnknownTopicError)
 
 
@@ -45,7 +45,7 @@ class Transactions:
         self._notifications = notifications
         self._outcomes = outcomes
         self._claims: dict[Claim, None] = {}
-        #: Those of unknown outcome, with their numbers in ``UnknownOutcomes``.
+        #: The transactions of unknown outcome, with their numbers in ``UnknownOutcomes``.
         self._unknown: dict[Claim, int] = {}
 
     def __bool__(self) -> bool:
