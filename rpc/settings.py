@@ -7,7 +7,6 @@ variables, overrides (the command line). In the environment a section's key is
 
 from __future__ import annotations
 
-import codecs
 import difflib
 import os
 import re
@@ -20,6 +19,7 @@ import msgspec
 
 from holdfast.common.identities import ANONYMOUS, fault_of
 from holdfast.common.members import Address, is_node_id, parse_members
+from holdfast.common.text_files import decode_text
 from holdfast.errors import ConfigurationError
 from holdfast.text.sizes import parse_size
 
@@ -390,9 +390,7 @@ def make(values: Mapping[str, Any] | None = None, /, **more: Any) -> Settings:
 
 def _read_toml(file: Path) -> dict[str, Any]:
     try:
-        content = file.read_bytes()
-        utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        text = content.decode("utf-16" if utf16 else "utf-8-sig")
+        text = decode_text(file.read_bytes())
         return tomllib.loads(text)
     except OSError as error:
         raise ConfigurationError(f"settings file {file}: {error.strerror or error}") from None
