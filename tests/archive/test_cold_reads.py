@@ -443,7 +443,7 @@ async def test_keys_stay_in_order_whatever_happens_before_they_are_fetched(syste
         if event != "nack":
             assert not await take(member)
             last.ack()
-        again = [last.offset] if event == "nack" else []
+        again = [] if event == "restart" else [last.offset]
         assert [each.offset for each in await take(member)] == [*again, last.offset + CHUNK]
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+import holdfast
 from holdfast import Breaker, Record, RejectRecord, Retry, RetryLater, subscriber
 from holdfast.client.consuming.member_stream import MemberStream
 from holdfast.client.model.handler_errors import ParkRecord
@@ -305,3 +306,17 @@ async def test_a_run_from_before_a_seek_does_not_count_at_a_new_leader(
     bus.restart_broker()
     await bus.advance(30)
     assert calls[-10:] == [(n, 1) for n in ALL]
+
+
+async def test_a_member_of_join_gets_the_record_that_it_held_during_a_seek_again(bus, client) -> None:
+    await client.put_group("g", holdfast.GroupDefinition(topics=["t"], ordering="key"))
+    await publish(bus, 3)
+    async with client.join("g") as member:
+        (held,) = await member.take(1)
+        await client.seek_group("g", "t", "earliest")
+        await bus.advance(0.1)
+        bus.restart_broker()
+        await bus.advance(5)
+        held.ack()
+        await bus.advance(5)
+        assert [record.offset for record in await member.take(1)] == [held.offset]

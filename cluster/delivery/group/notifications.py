@@ -92,7 +92,7 @@ class Notifications:
         told = messages.assignment(
             state.generation, state.definition, mine, missing, fenced=state.unstored is None
         )
-        if session.hello.key_runs and not state.owned:
+        if not state.owned:
             for assigned, partition in zip(told.partitions, mine, strict=True):
                 assigned.seek_generation = partition.flow.fence
         told.compacted_topics.extend(filter(session.hello.reads, state.compacted_topics))
