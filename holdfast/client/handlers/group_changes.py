@@ -34,7 +34,8 @@ def unsafe_change(group: str, has: GroupDefinition, wanted: GroupDefinition) -> 
     for option in (name for name, setting in GROUP_SETTINGS.items() if setting.fixed):
         if getattr(old, option) != getattr(new, option):
             return Difference(option, getattr(old, option), getattr(new, option)), (
-                "that is fixed for the life of a group. Give the handler a new group, or stop all workers "
+                f"that is fixed for the life of a group. Give the handler {option}={getattr(old, option)!r} "
+                "or a new group, or stop all workers "
                 f"and delete the group with its positions: holdfast group delete {group}"
             )
     if wanted.HasField("where") and wanted.where != has.where:
