@@ -15,7 +15,7 @@ from holdfast.errors import ConfigurationError, HoldfastError
 
 
 class SetupFile:
-    """Holds the entries of a file, and the problems that were found in them so far.
+    """Holds the entries of a file, and the problems and notes that were found in them so far.
 
     Raises:
         OSError, HoldfastError: the file cannot be read, or is not TOML.
@@ -25,6 +25,7 @@ class SetupFile:
         self.path = path
         self.entries: dict[Keys, Table] = {}
         self.problems: dict[Keys, str] = {}
+        self.notes: list[str] = []
         try:
             self._text = decode_text(path.read_bytes())
             document = tomllib.loads(self._text)

@@ -53,6 +53,10 @@ class Kind(ABC):
         """Ask the real cluster what its copy cannot know. Return warnings, or raise its refusal."""
         return []
 
+    def notes(self, keys: Keys, before: Table | None, wanted: Table) -> list[str]:
+        """Return a note on each difference from the file that no run removes."""
+        return []
+
     def resolve(self, key: str, table: Table, folder: Path) -> Table:
         """Return what a key of a file stands for, or raise ``ValueError``."""
         return {key: table[key]}

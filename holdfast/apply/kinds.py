@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import shlex
+from collections.abc import Awaitable, Collection
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -158,6 +159,7 @@ class _Routes(Kind):
         return reads + [(f"topic:{name}", "manage") for name in targets if name]
 
     async def review(self, bus: Client, change: Change) -> list[str]:
+        await _refuse_hidden(bus.route(change.keys[1]))
         if change.before is None and self.value(change.wanted, "start") != "latest":
             return []
         added = [
@@ -197,7 +199,13 @@ class _Schedules(Kind):
         return self.describe(info)
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
-        return [(f"topic:{table['topic']}", "manage") for table in (change.before, change.after) if table]
+        topics = [f"topic:{table['topic']}" for table in (change.before, change.after) if table]
+        # Without `consume`, the next run could not compare the schedule's record with the file.
+        return [(topic, action) for topic in topics for action in ("manage", "consume")]
+
+    async def review(self, bus: Client, change: Change) -> list[str]:
+        await _refuse_hidden(bus.schedule(change.keys[1]))
+        return []
 
     def why_omitted(self, table: Table) -> str:
         return "" if "value" in table else f"reading its record needs a grant to consume {table['topic']}"
@@ -214,6 +222,9 @@ class _Quotas(Kind):
 
     async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
         arguments = self.arguments((before or {}) | wanted)
+        if before and not any(arguments.values()):
+            target = shlex.join([keys[1], *(f"--topic={topic}" for topic in keys[3:])])
+            raise errors.InvalidArgumentError(f"no limit would be left; run: holdfast quota remove {target}")
         await bus.set_quota(keys[1], *keys[3:], **arguments)
         return self.describe(Quota(keys[1], **arguments))
 
@@ -238,6 +249,25 @@ class _Grants(Kind):
         if not after:
             raise errors.InvalidArgumentError("name at least one grant")
         return after
+
+    def notes(self, keys: Keys, before: Table | None, wanted: Table) -> list[str]:
+        text = "a grant stays although the file does not list it; to remove it: holdfast auth disallow"
+        return [
+            f"{text} {shlex.join([keys[1], action, pattern])}"
+            for action in wanted
+            for pattern in self.value(before, action)
+            if pattern not in self.value(wanted, action)
+        ]
+
+
+async def _refuse_hidden(lookup: Awaitable[object]) -> None:
+    """Refuse the name of another team's route or schedule, which would otherwise pass for new."""
+    try:
+        with suppress(errors.UnknownRouteError, errors.UnknownScheduleError):
+            await lookup
+    except errors.PermissionDeniedError as error:
+        text = "this name is in use on topics for which you have no grant; choose another name"
+        raise errors.PermissionDeniedError(text) from error
 
 
 def _key(name: str, unit: units.Unit, default: Any = None, **more: Any) -> Setting:

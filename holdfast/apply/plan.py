@@ -65,6 +65,8 @@ async def plan(bus: Client, file: SetupFile, scratch: Scratch, *, authorise: boo
             refused[change.keys] = error
     _report(file, refused)
     file.raise_problems()
+    for keys, wanted in entries.items():
+        file.notes += KINDS[keys[0]].notes(keys, present.get(keys), wanted)
     return changes
 
 

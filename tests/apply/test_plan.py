@@ -56,6 +56,13 @@ async def test_options_can_be_turned_off_or_replaced(bus):
     assert (await bus.schedule("nightly")).every == 3600
 
 
+async def test_turning_off_the_last_limit_of_a_quota_names_the_command_that_removes_it(bus):
+    await bus.set_quota("*", "jobs", requests_per_second=5)
+    text = 'quotas.shop.bytes_per_second = "none"\nquotas."*".topics.jobs.requests_per_second = "none"'
+    commands = [problem.partition("run: ")[2] for problem in await problems(bus, text)]
+    assert commands == ["holdfast quota remove shop", "holdfast quota remove '*' --topic=jobs"]
+
+
 async def test_all_mistakes_are_reported_at_once_with_their_lines(bus):
     lines = [
         ("[topics.fine]", ""),

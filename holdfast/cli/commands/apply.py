@@ -53,6 +53,8 @@ def apply(
     changes = with_client(endpoints, lambda bus: plan.plan(bus, setup, scratch_like, authorise=not check))
     if not setup.entries:
         note(f"warning: {file} has no entries")
+    for line in setup.notes:
+        note(f"warning: {line}")
     for change in changes if not as_json or not (yes or check) else ():
         for line in _describe(change):
             (note if as_json else say)(line)

@@ -1,5 +1,6 @@
 """`holdfast apply` works against real brokers, in scripts and with few grants."""
 
+import asyncio
 import json
 
 import pytest
@@ -35,6 +36,9 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
         command(0, file, "--check")
         command(2, file, "--export")
         command(2, tmp_path / "absent.toml", "--check")
+        assert command(0, file, "--check").err == ""
+        file.write_text("grants.shop.publish = []")
+        assert "holdfast auth disallow shop publish orders" in command(0, file).err
         file.write_text("")
         assert "no entries" in command(0, file, "--check").err
         file.write_text("[topics.a]\nx = 1\ny = 2")
@@ -55,6 +59,7 @@ async def test_a_team_needs_grants_only_for_its_own_names(tmp_path):
             '[groups.team2]\ntopics = "jobs"': "consume",
             '[routes.team2]\ntopics = "orders"\nto = "jobs"': "manage",
             '[schedules.nightly]\nvalue = "report"': "grant to consume jobs",
+            '[schedules.own]\ntopic = "team"\nevery = "1h"\nvalue = "x"': "may not consume",
             '[grants.team]\nmanage = "*"': "grants: ",
         }.items():
             with pytest.raises(ConfigurationError, match=f"bus.toml:7: .*{problem}"):
@@ -65,3 +70,33 @@ async def test_a_team_needs_grants_only_for_its_own_names(tmp_path):
         assert "report" not in text
         for omitted in ("the quotas", "the grants", "schedules.nightly"):
             assert f"left out {omitted}" in " ".join(notes)
+
+
+async def test_the_name_of_a_hidden_route_or_schedule_is_refused_before_anything_changes(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await apply(cluster.admin, EXAMPLE)
+        team = await cluster.as_("team", "manage team*", "consume team*")
+        text = """topics = {team1 = {}, team2 = {}}
+            routes.big = {topics = "team1", to = "team2"}
+            schedules.nightly = {topic = "team1", every = "1h", value = "x"}"""
+        with pytest.raises(ConfigurationError, match=r":2: .* name is in use.*\n.*:3: .* name is in use"):
+            await apply(team, text)
+        renamed = text.replace("big", "own").replace("nightly", "own")
+        assert len(await apply(team, renamed)) == 4
+        assert await planned(team, renamed) == []
+
+
+async def test_the_file_wins_over_a_worker_that_may_not_manage_its_group(tmp_path, caplog):
+    text = 'topics.jobs = {}\ngroups.work = {topics = "jobs", ack_timeout = "1m"}'
+    async with secured(tmp_path) as cluster:
+        await apply(cluster.admin, text)
+        await cluster.admin.publish("jobs", b"1")
+        worker = await cluster.as_("worker", "consume *")
+
+        @worker.subscriber("jobs", group="work", ack_timeout=10)
+        async def work(value: bytes) -> None:
+            worker.stop()
+
+        await asyncio.wait_for(worker.run(), 60)
+        assert "does not change ack_timeout" in caplog.text
+        assert await planned(cluster.admin, text) == []
