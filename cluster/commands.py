@@ -153,7 +153,7 @@ def is_publish(framed: bytes) -> bool:
 
 
 def frees_space(framed: bytes) -> bool:
-    """Tell whether a framed operation takes space in order to free more: it rewrites batches, or measures."""
+    """Tell whether a framed operation rewrites or measures batches, which takes space to free more."""
     has_blob = bool(_OP.unpack_from(framed)[1])
     return framed.startswith(_REWRITE if has_blob else _MEASURE, _OP.size)
 

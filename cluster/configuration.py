@@ -24,7 +24,7 @@ from holdfast.v1 import log_pb2
 
 #: The maximum size of a cluster. Each broker gets the whole log from the leader, so more are not faster.
 MAX_MEMBERS = 32
-#: A configuration remembers so many promotions. All of them must fit into a handshake.
+#: A configuration remembers this many promotions. All of them must fit into a handshake.
 MAX_PARENTS = 8
 
 
@@ -60,7 +60,7 @@ class Parent:
         last_delayed: the number of the last delayed record that the standby had applied.
         node_id, directory, starts: the standby, its former data directory, and the count of starts on it.
         lost_sites: the other sites that had voters.
-        child: the promoted history. It tells the promotion of an idle standby from that of its copy.
+        child: the promoted history. It differs even if an idle standby and its copy are both promoted.
     """
 
     history: bytes
@@ -91,7 +91,7 @@ class Configuration:
     """Holds the members, sorted by id, and the feature level.
 
     Attributes:
-        history: names the history of the log: an index means nothing in another one.
+        history: the id of the log's history. Indexes of different histories are not comparable.
         release: the first release that knows the level.
         removed: ids of former members, oldest first. They tell a repeated removal from a misspelt name.
         active_site: the site whose members vote, or will vote once a switch has finished.
@@ -235,7 +235,7 @@ def check_step(old: Configuration, new: Configuration) -> None:
     if old.level == FIRST:
         before, after = set(old.voters), set(new.voters)
     else:
-        # A voter with another data directory is another voter: it has forgotten what the old one promised.
+        # A new data directory makes a new voter, because the broker has lost its votes and its log.
         before = {m.node_id + m.directory.hex() for m in old.members if m.votes}
         after = {m.node_id + m.directory.hex() for m in new.members if m.votes}
     if len(new.members) > max(MAX_MEMBERS, len(old.members)):

@@ -53,7 +53,7 @@ class DeadLetterMaker:
         record = dead_letters.column(columns.batch, charge.offset - columns.base)
         row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), charge.offset)
         errors = () if row is None else row.errors
-        # Handlers skip copies that are redriven for another group, so a replay's letter names the live group.
+        # A replay's dead letter names the live group, whose handlers would otherwise skip it after a redrive.
         replay, live = replay_of(group), live_group(group)
         about = groups.read(reader, live)
         death = Death(

@@ -16,7 +16,7 @@ from holdfast.storage.batch_rows import IndexRow
 
 #: If less than half of a batch larger than this many bytes is wanted, that part is cut out.
 LARGE_BATCH = 16 << 10
-#: Shorter runs, such as a record that is retried, do not pay for encoding their whole batch.
+#: For runs shorter than this, such as a single retry, encoding the whole batch is not worth its cost.
 _LONG_RUN = 8
 
 
@@ -51,7 +51,7 @@ class Fetched:
     bytes: int = 0
     #: ``at_most_once``: the ranges that this delivery settles. It is sent only once they are durable.
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
-    #: The scan stopped because the budget for conditions gave it no more time.
+    #: The scan stopped because the time budget for evaluating filters was used up.
     needs_budget: bool = False
     #: More records wait behind a key of this delivery.
     has_backlog: bool = False

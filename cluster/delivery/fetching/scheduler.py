@@ -23,14 +23,14 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import State
 
-#: The cost of decoding a batch, in claims: a fixed part, and one more per this many bytes in memory.
+#: Decoding a batch costs as much as checking this many claims, plus one claim per this many bytes.
 _BATCH_CLAIMS = 5
 _BYTES_PER_CLAIM = 8 << 10
 
 
 @dataclass(slots=True)
 class Effort:
-    """Bounds the work spent on the claims of one hello, which the leader has no way to verify.
+    """Bounds the work of checking the records that a reconnecting member claims, perhaps falsely, to hold.
 
     Attributes:
         claims: how many records may be checked, at about 10 us each. The others are delivered again.
@@ -59,12 +59,11 @@ def next_delivery(
     Args:
         room: the message's limit in bytes. The first record or batch is sent even if it is larger.
         now: monotonic seconds.
-        stamp_us: the stamp clock, with which due times are compared.
+        stamp_us: the time by the log's clock, with which due times are compared.
 
     Returns:
         None if there is nothing to send until a record is appended, settled, given back or due, credits come,
-            or
-        ``holder.linger_until`` is over. See ``Fetched`` for a delivery without records.
+            or ``holder.linger_until`` is over. See ``Fetched`` for a delivery without records.
 
     Raises:
         DamagedRowError: a batch is damaged on this node; nothing was handed out.
@@ -82,11 +81,11 @@ def next_delivery(
         return None
     turns, is_owner = holder.suspect_turns, group.definition.ordering == Ordering.PARTITION
     if turns.is_new and not (is_owner and holder.in_flight):
-        # Only the stored rows know how long a restart took, because the leader forgets an empty group.
+        # Only the stored rows show how long the member was down, because the leader forgets an empty group.
         rows = (flow.retrying.get(offset) for flow in flows for offset in flow.retrying)
         if deaths := [row.due_us for row in rows if row is not None and row.state == State.SUSPECT]:
             turns.rest((stamp_us - max(deaths)) / 1_000_000, now)
-        # An owner may later inherit a suspect, together with other partitions that must get their turn.
+        # A partition owner stays new, because it may later inherit a suspect along with healthy partitions.
         turns.is_new = is_owner and not deaths
     if turns.rests(now):
         group.aside = None if group.aside is holder else group.aside
@@ -172,7 +171,7 @@ def _relieves(holder: Holder, aside: Holder) -> bool:
 def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stamp_us: int) -> bool:
     """Tell whether the member is reserved for a suspect, reserving it if one waits and no other is.
 
-    A reserved member is sent nothing until it has no records in flight. An idle member relieves it.
+    A reserved member is sent nothing until it has no records in flight. An idle member may replace it.
     """
     waits = any(flow.next_suspect(holder, stamp_us) is not None for flow in flows if len(flow.retrying))
     if group.definition.ordering == Ordering.PARTITION:

@@ -68,7 +68,7 @@ class Skips(Protocol):
 class Delivering(Protocol):
     """Describes the parts of a group that the scheduler uses."""
 
-    #: The member that is reserved for suspects, one at a time; the scheduler sets it.
+    #: The member that is reserved for suspects (records that may have crashed one); the scheduler sets it.
     aside: Holder | None
 
     @property
@@ -84,11 +84,11 @@ class Delivering(Protocol):
 
     @property
     def busy_flows(self) -> Sequence[Flow]:
-        """Return the flows of all members; idle ones are optional."""
+        """Return the flows of all members; idle flows may be left out."""
         ...
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
-        """Return the flows that may serve a member now, in a stable order; idle ones are optional."""
+        """Return the flows that may serve a member now, in a stable order; idle flows may be left out."""
         ...
 
     def tell(self, event: FlowEvent) -> None:
@@ -131,7 +131,7 @@ class Selection:
         self._judging = False  # The current flow's records are judged before the cursor passes them.
         self._end = 0  # The current flow's log ends at this offset.
         self._lease = holder.lease + 1
-        #: A run stays below one call's share of the prefetch, so that the other calls find other keys.
+        #: One key gets less than one handler call's share of the prefetch, so other calls get other keys.
         self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()
         #: The picks' stored batches, for a client that cannot read sparse batches.
@@ -139,7 +139,7 @@ class Selection:
         #: Retries are packed together with their flow's first attempts. Until then their bytes are reserved.
         self._retries: dict[Flow, list[Pick]] = {}
         self._reserved = 0
-        self._has_more = False  # A run waits for the next delivery, because it cannot join retries.
+        self._has_more = False  # Some records must wait, because retries fill their flow's part.
 
     # -- all flows ----------------------------------------------------------
 
@@ -177,7 +177,7 @@ class Selection:
         return self.from_all(warm) if 0 < len(warm) < len(flows) else self._done()
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
-        """Lease the retries that are owed their share, then first attempts, then further retries."""
+        """Lease retries up to their share of the member, then first attempts, then further retries."""
         holder, share = self._holder, self._holder.share
         failing = [flow for flow in flows if len(flow.retrying)]
         if failing:
@@ -196,7 +196,7 @@ class Selection:
                 self._lease_trial(others)
             self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
             if holder.in_flight > before:
-                share.debt = 0.0  # First attempts save up no time while none of them waits.
+                share.debt = 0.0  # No first attempt waits, so retries have delayed none.
             share.has_left_some |= any(
                 flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
             )
@@ -205,7 +205,7 @@ class Selection:
         return self._done()
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
-        """Lease the retry that has failed least: after an outage, the oldest ones are the bad records."""
+        """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""
         # The ordinary search for retries follows, and reports these errors.
         with suppress(NotLoadedError, DamagedRowError):
             due = [
@@ -268,7 +268,7 @@ class Selection:
                 if not self._fetched.records and not self._retries:
                     raise
                 break  # The intact records are sent first, and the next fetch raises the error.
-            # A flow that got nothing of the budget comes first next time, or it might never get any.
+            # A flow that got no time for its filter goes first in the next fetch, or it might starve.
             if not self._fetched.needs_budget or flows[at].judged > judged:
                 holder.turn = at + 1
 
@@ -329,7 +329,7 @@ class Selection:
                 self._came_to_due |= flow.next_suspect(self._holder, self._stamp_us) is not None
         elif isinstance(flow, OrderedFlow) and flow not in self._retries:
             front, share = flow.front(self._holder, self._stamp_us), self._holder.share
-            # Records behind a retry would take the handler's places from its other partitions.
+            # Send nothing behind a retry in flight: it would use up credits that other partitions need.
             if isinstance(front, Run) and not (
                 share.is_handler and (flow.key, flow.window.floor) in share.held
             ):
@@ -387,7 +387,7 @@ class Selection:
         backlogs = flow.backlogs(offset for offset, _ in picks[start:]) if self._holder.key_runs else []
         self._fetched.has_backlog |= bool(backlogs)
         definition = self._group.definition
-        # Records that only wait in a worker would use up these limits.
+        # Records that are queued in a worker would count against these limits, so none is sent early.
         is_limited = definition.tenant_concurrency or definition.tenant_rate or definition.max_lease_ms
         if is_limited or self._longest_run < 2:
             return used
@@ -468,12 +468,12 @@ class Selection:
         return used
 
     def _needs_judging(self, flow: Flow) -> bool:
-        """Tell whether the record at the cursor must be judged first. Any group judges redriven copies."""
+        """Tell whether the record at the cursor may have to be skipped, as a redriven copy always may."""
         self._judging = self._judging or self._columns(flow, flow.cursor).has_copies
         return self._judging and flow.cursor >= flow.judged
 
     def _judge(self, flow: Flow) -> bool:
-        """Have the records at the cursor judged; return False if that has to wait."""
+        """Decide which records at the cursor are skipped; return False if that has to wait."""
         cost = self._skips.judge_next(self._reader, flow, self._now)
         if cost is None:
             self._fetched.needs_budget, self._looked_at = True, MOST_LOOKED_AT
@@ -525,7 +525,7 @@ class Selection:
         most = min(holder.credits, flow.room) if run.fresh else holder.credits
         if most <= 0:
             return
-        # A part that is cut out needs no stored batch, which would be read and checked for each part.
+        # Cut from the cache if possible, so that the stored batch is not read and verified for each part.
         columns = None if holder.whole_only else self._cache.cached(*flow.key, run.first)
         if columns is not None and not columns.has_copies and not columns.is_joined:
             end = min(columns.end, run.first + most, columns.end if run.stop is None else run.stop)
@@ -631,5 +631,5 @@ class Selection:
 
 
 def _lacks_copies(stored: Slice) -> bool:
-    # Redrives and imports do not compress their batches. Only the removal of records does.
+    # Searching the bytes finds all redriven copies, unless a removal of records has compressed the batch.
     return bool(stored.joined) or (not stored.row.removed and redrives.MARK not in stored.data)

@@ -1,4 +1,4 @@
-"""Decides whether a member may collect its acks, which cost a leader nearly as much as deliveries."""
+"""Decides whether a member may batch its acks, which cost the leader nearly as much as deliveries do."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.group_definition import Ordering, Semantics
 
-#: A member may collect acks for this many settle delays, and never for longer than the maximum.
+#: A member may delay its acks by this many times ``settle_delay``, up to the maximum.
 _DELAYS = 3
 _MAX_MS = 30
-#: A member must have room for this many times its records in flight.
+#: Acks are delayed only if credits and ``max_unacked`` allow this many times the records in flight.
 _HEADROOM = 8
 
 
@@ -19,7 +19,7 @@ def ack_interval_ms(state: GroupState, holder: Holder) -> int:
     # In other groups, an ack can free a key, a tenant or the window for another member.
     if definition.ordering != Ordering.PARTITION or definition.semantics != Semantics.AT_LEAST_ONCE:
         return 0
-    # A handled record must not use up its last attempt or its lease because its ack was still collected.
+    # A handled record must not use up its last attempt or its lease because its ack was delayed.
     if definition.max_attempts or definition.max_lease_ms:
         return 0
     if state.holds_up_producers or state.rebalance.draining or state.partitions.busy or holder.alone:

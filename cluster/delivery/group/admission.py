@@ -117,7 +117,7 @@ class Admission:
             missed = self._progress.warn_of_missed(reader)
         session.welcomed = session.assignment_due = True
         session.tell(welcome=messages.welcome(session, state.definition, kept))
-        # A group finds its start before it welcomes its first member.
+        # This warning arose when the start offsets were chosen, before any member could be sent it.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
             session.tell(notice=state.notice)
         if missed is not None:
@@ -170,7 +170,7 @@ class Admission:
         state.rebalance_due = True
 
     def lose(self, session: Session, now: float) -> None:
-        """Take back a lost stream's records, and charge those it may have begun unless it is blameless."""
+        """Take back a lost stream's records; unless it is ``blameless``, those it may have begun fail."""
         if session.blameless:
             self.take_back(session, now)
         else:

@@ -30,10 +30,10 @@ _CERTAIN = (NoLeaderError, OverloadedError, StorageFullError)
 #: Reasons of refusal which mean that the operation was computed from outdated rows.
 _STALE = ("STALE_GROUP", "FENCED", "UNKNOWN_GROUP", "UNKNOWN_TOPIC")
 
-#: After so many refused SettleOps in a row, with reloads in between, the leader's copy counts as wrong.
+#: After this many refused SettleOps in a row, despite reloads, the leader rebuilds its copy of the group.
 MOST_REFUSALS = 5
 
-#: The names that events use for the causes of charges.
+#: Maps the cause of a failed attempt to its name in events.
 _CAUSES: dict[log_pb2.RetryCause, str] = {
     log_pb2.RETRY_CAUSE_NACK: "nack",
     log_pb2.RETRY_CAUSE_EXPIRED: "expired",
@@ -117,7 +117,7 @@ class Answers:
             self._outcomes.fence_answered()
         self._loading.want(index)
 
-    # -- what was not done --------------------------------------------------
+    # -- failed proposals ---------------------------------------------------
 
     def _refused(self, kind: Kind, error: HoldfastError, index: int, now: float) -> None:
         """Handle an operation that the state machine refused: nothing was written."""
@@ -145,13 +145,13 @@ class Answers:
 
     def _settle_refused(self, error: HoldfastError, index: int, now: float) -> None:
         self.settling.failed(now)
-        # An error that names the floor shows a wrong copy, not a full table: no record so far ahead is sent.
+        # With "floor", the leader settled too far ahead, so its copy is wrong. Otherwise a table is full.
         if error.reason == "LIMIT_EXCEEDED" and "floor" not in error.metadata:
             for charge in self.settling.take_charges():
                 self._progress.uncharge(charge, error)
             self._dead_lettering.look_for_room()
             return
-        if "erased_at" not in error.metadata:  # An erase says nothing about this leader's copy of the rows.
+        if "erased_at" not in error.metadata:  # A concurrent erase does not prove the leader wrong.
             self.refusals += 1
         if self.refusals >= MOST_REFUSALS:
             self.diverged = error
@@ -238,7 +238,7 @@ class Answers:
             if partition is not None:
                 partition.flow.load(start.offset, (), ())
                 if notes_first_position(state.context.level(), state.definition.dead_letter_topic):
-                    # The row says the same, but records may be sent before readers see it.
+                    # The stored row has the same value, but delivery may begin before that row is visible.
                     partition.flow.restart = Restart(generation, start.offset)
         moved = timed_out = 0
         for change in op.owners:

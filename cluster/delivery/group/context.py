@@ -23,7 +23,7 @@ from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: Has an archived chunk fetched, and calls back when another read is worth trying. Returns a recent failure.
+#: Fetches an archived chunk, and calls back when the read can be retried. Returns a recent failure, if any.
 RequestChunk = Callable[[ChunkRow, Callable[[], None]], HoldfastError | None]
 
 

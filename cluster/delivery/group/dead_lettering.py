@@ -87,7 +87,7 @@ class DeadLettering:
                 self._notifications.tell_room(partition)
 
     def look_for_room(self, *, found: bool = False) -> None:
-        """End the pauses for disk space: all if ``found``, else those whose dead letter waits no more."""
+        """Resume the partitions whose dead letter no longer waits for disk space, or all if ``found``."""
         if self._waiting:
             waiting = {} if found else self._settling.charged()
             for partition in list(self._waiting):

@@ -1,7 +1,7 @@
 """Finds and reports the failed deletions that a group skips, instead of parking them or making dead letters.
 
 A handler behind a filter on JSON need not take ``None``, and rejects a deletion as a payload that it cannot
-decode. The broker decides what follows, so that clients of every release go on.
+decode. The broker does the skipping, so that it works with clients of every release.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _compile = lru_cache(maxsize=64)(Condition)
 
 
 class FailedDeletions:
-    """Judges the failed deletions of one group."""
+    """Decides which failed deletions (tombstones) one group skips."""
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
@@ -84,7 +84,7 @@ class FailedDeletions:
         return charge.cause == log_pb2.RETRY_CAUSE_REJECT
 
     def _is_unknown(self, deletion: Subject, charge: Charge, now: float) -> bool:
-        # Settling cannot queue for the shared budget. It takes one turn per operation, and charges that.
+        # A settle cannot wait for the shared filter budget, so it uses its own and deducts the cost later.
         if now != self._budget_at:
             self._budget, self._budget_at = Budget(), now
         evaluator, before = self._evaluator, self._budget.left

@@ -44,7 +44,7 @@ class FilterFailures:
         failures: Mapping[int, Failure],
         now: float,
     ) -> bytes:
-        """Handle the verdicts FILTER_ERROR from offset ``first`` on, and return the verdicts to skip by."""
+        """Skip or dead-letter the records whose verdict is FILTER_ERROR, and return the updated verdicts."""
         failed = [first + at for at, verdict in enumerate(verdicts) if verdict == Verdict.FILTER_ERROR]
         if not self._failures.count and (row := groups.read(reader, self._state.name)):
             self._failures.count = stored(row).filter_errors.count
@@ -54,7 +54,7 @@ class FilterFailures:
         for offset in failed:
             if self._makes_letter(failures[offset]):
                 self._reject(flow, offset, failures[offset].error, now)
-                left[offset - first] = Verdict.DELIVER  # The cursor finds it failed, and does not send it.
+                left[offset - first] = Verdict.DELIVER  # The record is marked as failed, so it is not sent.
             else:
                 skipped.append(offset)
         if self._state.context.level() >= TALLIES.level:

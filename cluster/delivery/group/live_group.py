@@ -148,7 +148,7 @@ class LiveGroup:
         try:
             concerned = not known or self.loading.concerned()
         except DamagedRowError as damage:
-            # The next leader loads the group anew. A reload here would end the members with the damage.
+            # Do not reload, which would end all streams with this error. The next leader loads the group.
             self.state.context.damaged(damage)
             return
         if concerned:
@@ -233,7 +233,7 @@ class LiveGroup:
         self.hear(session, now)
         session.leaving = True
         session.notify()
-        if not self.state.owned:  # With owners, other members find nothing new until partitions move.
+        if not self.state.owned:  # Owned partitions must move before other members get their records.
             self.notifications.wake()
 
     # -- records that members are done with ---------------------------------

@@ -39,7 +39,7 @@ _TOPIC_STEP = 100
 #: The name of the timer for these steps; no group has such a name.
 _TOPICS = "/"
 
-#: A due timer whose work could not be done fires again after so many seconds.
+#: A due timer whose work could not be done fires again after this many seconds.
 _SOON = 0.001
 #: A timer whose work raised an unexpected exception fires again after this many seconds.
 _AFTER_A_FAULT = 1.0
@@ -76,7 +76,7 @@ class LiveGroups:
         self._by_id: dict[str, Session] = {}
         self._claimed: dict[Claim, LiveGroup] = {}
         self._topics_at = 0  # The entry at this index was the last to change a topic.
-        self._of_topics: dict[str, None] = {}  # These groups have not checked their topics since.
+        self._of_topics: dict[str, None] = {}  # These groups have yet to check that change.
         self._unread: dict[str, LiveGroup] = {}  # These groups reload their rows once a change is visible.
         #: A heap of (time, group). An entry is stale unless it matches ``_next``.
         self._wheel: list[tuple[float, str]] = []
@@ -102,8 +102,8 @@ class LiveGroups:
 
         Args:
             notify: called when there may be something to send; it must only set a flag or an event.
-            in_turn: the caller says when it waits for ``notify`` (``wait``, ``stop_waiting``), and when it is
-                woken and does something else than to fetch records (``pass_on``).
+            in_turn: the stream is woken only when needed. The caller must then call ``wait`` and
+                ``stop_waiting`` around each wait, and ``pass_on`` if it is woken and does not fetch.
 
         Raises:
             LimitExceededError: too many groups are active.
@@ -311,7 +311,7 @@ class LiveGroups:
     def _begin_anew(self, group: LiveGroup, error: HoldfastError, now: float) -> LiveGroup:
         """Report that the copy of a group has diverged from the log, and rebuild it as a new leader would.
 
-        Nothing calls the old object any more. What it proposed may still be applied.
+        Nothing calls the old object any more. Its proposals may still be applied.
         """
         logger.error(
             "this leader's state of group %r is wrong and will be reloaded; please report this: the log "

@@ -81,7 +81,7 @@ class Loading:
         return visible and self._outcomes.all_decided
 
     def concerned(self) -> bool:
-        """Tell whether the group's stored topics differ from those in memory, or it can be stored by now."""
+        """Tell whether the group needs a reload: its topics have changed, or it can be stored at last."""
         state = self.state
         if self._can_be_stored:
             return True
@@ -309,8 +309,7 @@ class Loading:
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
         if self.state.owned:
-            # Only owned partitions get a new slot. With ordering by key, a key awaits an ack for the old
-            # slot.
+            # Only an owned partition gets a new slot, because a busy key awaits an ack for the old slot.
             self.state.give(partition, row.owner)
         else:
             for session in self.state.sessions_of(partition):

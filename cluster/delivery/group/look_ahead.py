@@ -1,4 +1,4 @@
-"""Finds tenants far behind the backlog of another while all members are busy.
+"""Reads past one tenant's backlog while all members are busy, to find other tenants' records.
 
 A member's fetch reads as far as it needs. If no member fetches, the leader reads ahead in steps. All groups
 take turns, so these steps use at most a fifth of the leader's time, however many groups there are.
@@ -23,7 +23,7 @@ STEP = 1_024
 PAUSE = 0.010
 #: Reading ahead pauses this long after a damaged batch. A member's fetch gets the batch repaired.
 _AFTER_DAMAGE = 1.0
-#: A partition whose next chunk is not cached counts as so many records. The miss begins a prefetch.
+#: A chunk that is not cached costs a step as much as this many records. The miss starts a prefetch.
 _MISS_COST = 64
 
 
@@ -100,7 +100,7 @@ class LookAhead:
             if at >= flow.judged:
                 cost = self._skipping.judge_next(reader, flow, now) or 0
                 if not cost:
-                    return STEP  # Judging has to wait, in the group's other partitions too.
+                    return STEP  # The filter has to wait, so the step ends for all partitions.
                 if flow.cursor >= flow.judged:
                     return cost  # All judged records were skipped, so their batch is not needed.
             columns = self._state.context.cache.at(reader, *flow.key, at)

@@ -49,7 +49,7 @@ def assignment(
 
     Args:
         missing: topics the group names that are not there.
-        fenced: the log knows the fences.
+        fenced: the partitions' fences are stored in the log, so the member may use them.
     """
     owned = fenced and definition.ordering == Ordering.PARTITION
     told = bus_pb2.Assignment(

@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.partition.open_flow import open_flow
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.group_definition import Definition
 
-#: Failures that may be on their way to the log, and so are not among the retries yet.
+#: ``failed_with`` may have this many extra entries, for failures that the log has not stored yet.
 _SPARE_FAILURES = 1_024
 
 

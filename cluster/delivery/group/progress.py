@@ -26,7 +26,7 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 #: A group that keeps losing records warns its members at most once in this time.
 _WARN_EVERY_US = 60_000_000
-#: A failure waits at least so many seconds for room on the disks, before its record is retried without it.
+#: If the disks are full, a failure waits at least this many seconds before its record is retried uncounted.
 _ROOM_WAIT = 5.0
 _RETRIED = (log_pb2.RETRY_CAUSE_NACK, log_pb2.RETRY_CAUSE_EXPIRED, log_pb2.RETRY_CAUSE_LOST)
 
@@ -104,7 +104,7 @@ class Progress:
         self._notifications.wake()
 
     def retry_unstored(self, now: float) -> None:
-        """Redeliver the due records whose failures find no room, so that a full cluster can still drain."""
+        """Redeliver due records whose failures cannot be stored, so that a full cluster can still drain."""
         error = StorageFullError("the brokers are full; retries are slowed, and failures may not count")
         if now >= self._warns_of_room_at:
             self._warns_of_room_at = now + _WARN_EVERY_US / 1_000_000
@@ -116,7 +116,7 @@ class Progress:
             waited, partition = now - charge.refused_at, self._state.partitions.get(charge.key)
             if waited < _ROOM_WAIT or charge.dead or charge.cause not in _RETRIED or partition is None:
                 return False
-            charge.lose(error)  # The member must not wait for its answer as long as the record waits.
+            charge.lose(error)  # Answer the member's nack now, because the retry may be much later.
             delay_ms, row = charge.delay_ms, partition.flow.retrying.get(charge.offset)
             if delay_ms is None:
                 attempts = 1 if row is None else row.attempts + 1
@@ -170,7 +170,7 @@ class Progress:
         self._dues = sorted({*dues, *self._dues})
 
     def take_due(self, now: float) -> None:
-        """Wake members for the retries that are due, and end the parks that are over."""
+        """Wake members for the retries that are due, and unpark the records whose time is over."""
         stamp_us = self._state.context.stamp_us()
         due: dict[PartitionKey, None] = {}
         while self._dues and self._dues[0][0] <= stamp_us:
@@ -183,7 +183,7 @@ class Progress:
                 self._notifications.wake(partition)
 
     def next_due(self, now: float) -> float | None:
-        """Return when the first retry is due by this node's clock; cached, so that the timer stays put."""
+        """Return when the first retry is due by this node's clock; caching keeps the timer stable."""
         if not self._dues:
             return None
         due_us, at = self._dues[0][0], self._due_at

@@ -129,7 +129,7 @@ class Proposing:
     # -- the definition -----------------------------------------------------
 
     def _answer_newcomers(self, now: float) -> None:
-        """Admit the streams that accept the group's definition; propose that of the first that does not."""
+        """Admit the streams that fit the group's definition, then propose the next stream's definition."""
         state, queue = self._state, self._admission.queue
         rests = self.blocked or self._backoff.until is not None
         if self.defining or not queue.waiting or (rests and not state.defined):
@@ -219,7 +219,7 @@ class Proposing:
             self._propose(Kind.RESHAPE, stored)
 
     def _wait_for_start(self, miss: NotLoadedError, now: float) -> None:
-        """Put the rebalance off until the chunk with a start is fetched. A failure refuses new members."""
+        """Delay the rebalance until a start offset's chunk is fetched; if that fails, refuse new members."""
         self._state.rebalance_due = True
         self._backoff.reset()
         self._backoff.begin(now)
@@ -232,7 +232,7 @@ class Proposing:
         state = self._state
         topic = state.topics[key[0]]
         definition, late = state.definition, bool(state.topics_seen)
-        # The stream that added the topic is still queued if the rows were read before its answer came.
+        # Search the queue too: a reload may show a new topic before the stream that added it is admitted.
         for session in (*state.members.sessions.values(), *self._admission.queue.waiting):
             if session.hello.definition is None and topic.name in session.hello.topics:
                 # The member that names a topic chooses where the group starts in it.
@@ -263,7 +263,7 @@ class Proposing:
                 try:
                     return self._dead_lettering.make(reader, charge, now)
                 except DamagedRowError as damage:
-                    # The letter only waits, and nothing else may ever read this row and report it.
+                    # Report the damage here: the caller only retries, and no other code may read this row.
                     state.context.damaged(damage)
                     raise
                 except NotLoadedError as miss:

@@ -1,4 +1,4 @@
-"""Holds what a leader knows of a named replay beyond its hidden group: windows, pause and rate."""
+"""Tracks the offset windows, the pause and the rate of a named replay on the leader."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ _CATCH_UP_S = 0.15
 
 
 def offer_of(reader: Reader, name: str, present: bus_pb2.ReplayOffer) -> bus_pb2.ReplayOffer:
-    """Return what a live group offers its members, given its latest replay; ``present`` if that is the same.
+    """Return the offer to join a group's latest replay, or the object ``present`` if nothing has changed.
 
-    An offer that stands is not withdrawn when its replay is done, because the replay's own streams say so
-    behind their last records.
+    An existing offer stays when its replay is done, because the replay's own streams announce the end after
+    their last records.
     """
     replay = find_replay(reader, name) if name else None
     if replay is None or replay.row.paused:

@@ -132,7 +132,7 @@ class Sending:
         replay = self._state.replay
         allowed = None if replay is None else replay.allowance(now)
         if not session.willing or self._state.gathering or session.assignment_due or allowed == 0:
-            # The member is woken when this is over. It must know its assignment before it gets records.
+            # The member is woken once it may have records. It must be sent its assignment first.
             session.holder.linger_until = None
             self.turns.pass_on(session)
             return None
@@ -159,7 +159,7 @@ class Sending:
         return None
 
     def _end_turn(self, session: Session, fetched: Fetched | None) -> None:
-        """End a member's turn, and wake the next if records may be left; an unfinished search keeps it."""
+        """End a member's turn unless its scan is unfinished, and wake the next if records may be left."""
         holder = session.holder
         if fetched is not None:
             if fetched.records:
@@ -202,10 +202,10 @@ class Sending:
         partition = self._state.partitions.get(key)
         if partition is not None and self.skipping.has_failed_unchecked(partition.flow):
             self._notifications.wake(partition)
-        # Appends lie behind the window of a replay.
+        # A replay ignores appends, because they lie beyond the end of its window.
         if partition is not None and partition.flow.at_end and self._state.replay is None:
             partition.flow.touch()
-            # Check for a pause here: if a full member holds the partition up, no fetch will notice.
+            # Check for a pause here, because a member without credits makes no fetch that would notice it.
             self._notifications.note_pause(partition)
             if self._state.owned:
                 self._notifications.wake(partition)

@@ -54,7 +54,7 @@ MAX_EXTENSION_MS = 7 * DAY_MS
 
 
 class Acks:
-    """Takes the Settle messages of a group's members, and wakes members for the records that these free."""
+    """Applies the Settle messages of a group's members, and wakes members for the unblocked records."""
 
     def __init__(self, state: GroupState, settling: Settling, progress: Progress, sending: Sending) -> None:
         self._state = state
@@ -88,7 +88,7 @@ class Acks:
             session.notify()
 
     def _takes_next(self, session: Session, acked: int, credits: int) -> bool:
-        """Tell whether a member may take as many records as it set free: nobody else has to be woken then."""
+        """Tell whether a member has credits for all records that its acks unblock, so no other is woken."""
         holder = session.holder
         able = session.willing and holder.takes and not holder.alone and self._sending.aside is not holder
         return able and holder.credits >= acked - credits
@@ -148,8 +148,7 @@ class SettleHandler(NamedTuple):
             InvalidArgumentError: the message is too long, and nothing of it is done; or it is
                 malformed, and the parts before are done.
         """
-        # Lists are faster, because each iteration of a repeated field rebuilds its messages and raises an
-        # exception at the end.
+        # Copy to lists for speed: iterating a repeated field rebuilds its messages, and ends in an exception.
         acks, nacks, extensions = message.acks[:], message.nacks[:], message.extensions[:]
         _check_length(acks + [each.of for each in extensions], len(nacks))
         session, refusals = self.session, list[bus_pb2.Refusal]()

@@ -36,12 +36,12 @@ from holdfast.storage.port import Reader
 
 #: Records that are judged in one step, so that a large batch does not hold up other groups.
 STEP = 2_048
-#: The work of one step, and the bytes of a decoded batch for which reading it costs one more unit.
+#: A step costs this many units of the budget, plus one unit per this many bytes of a decoded batch.
 _BATCH_COST = 64
 _BYTES_PER_COST = 512
 #: The work of reading a record of a small batch that is joined with others.
 _JOINED_COST = 16
-#: Reading so many of those records takes only a part of a turn.
+#: Small batches are joined up to this many records, so that reading them leaves budget for the filter.
 _AHEAD = 256
 #: The work of judging a redriven copy.
 _COPY_COST = 100
@@ -56,7 +56,7 @@ class Skipping:
         self._state = state
         self._settling = settling
         self._filter: RecordFilter | None = None
-        #: The stored definition that was last found to have the filter in use.
+        #: The bytes of the stored definition that last matched the loaded filter; they need no new check.
         self._confirmed = b""
         self._failures = FilterFailures(state, settling)
         #: The searches for removed records that wait for archived chunks.
@@ -82,7 +82,7 @@ class Skipping:
         Raises:
             DamagedRowError: the batch is damaged on this node.
         """
-        # A group that only passes removed records does not wait for the conditions of others.
+        # A group without a filter or replay gets its own budget, so other groups' filters cannot delay it.
         budget = self._state.context.budget() if self._selects else Budget()
         before = budget.left
         if budget.is_spent:
@@ -99,7 +99,7 @@ class Skipping:
                 if first >= flow.seen and replay.filter.excludes(chunk):
                     self._pass_chunk(flow, chunk, budget, now)
                     return before - budget.left
-                # Joining batches must not fetch the next chunk, which may lie outside the times.
+                # Joining batches must not fetch the next chunk, which may lie outside the replay's times.
                 ahead = min(ahead, chunk.next_offset - first)
             row = partitions.index_at(reader, *flow.key, first)
             if row is not None and row.is_hole:
@@ -134,7 +134,7 @@ class Skipping:
         self._report(flow, first, verdicts, now)
 
     def _pass_hole(self, flow: Flow, hole: IndexRow, now: float) -> int:
-        """Skip a hole from the cursor on, and return the cost. At the floor any size takes one step."""
+        """Skip a run of removed records at the cursor, and return the cost. At the floor, all go at once."""
         first, end = flow.cursor, min(hole.next_offset, flow.stop)
         if first < flow.seen:
             end = min(end, flow.seen)  # ``pass_removed`` has settled these, or members hold them.
@@ -210,7 +210,7 @@ class Skipping:
     def _update_filter(self, reader: Reader) -> bool:
         """Compile the conditions; return False if the snapshot shows another filter, which is not loaded yet.
 
-        So a record that is published after a change of the filter is never skipped by the filter before.
+        So a record that is published after a change of the filter is never skipped by the old filter.
         """
         where, wheres = self._state.definition.where, self._state.wheres
         if self._filter is None or self._filter.wheres != wheres:
@@ -230,7 +230,7 @@ class Skipping:
     def _judge(
         self, reader: Reader, flow: Flow, columns: Columns, first: int, end: int, budget: Budget
     ) -> bytes:
-        """Return verdicts as far as the budget goes. Settled, leased and failed records stay as they are."""
+        """Return verdicts until the budget is spent. No settled, leased or failed record is skipped."""
         left = bytearray(end - first)
         if self._filter is not None:
             left[:] = self._filter.judge(self._state.topics[flow.key[0]], columns, first, end, budget)
@@ -254,7 +254,7 @@ class Skipping:
         return bytes(left)
 
     def rereads(self, copy: Copy, row: IndexRow) -> bool:
-        """Tell whether the group reads again the record that a copy was made of."""
+        """Tell whether the group rereads the original of a redriven copy, after a seek or in a replay."""
         if copy.failed is None:
             return False
         key, offset = copy.failed

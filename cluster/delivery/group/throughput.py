@@ -14,7 +14,7 @@ class Throughput:
     def __init__(self) -> None:
         self._since: float | None = None
         self._records = 0
-        self._before = (0.0, 0)  # The previous window had these seconds and records.
+        self._before = (0.0, 0)  # This holds the previous window's seconds and record count.
 
     def note(self, records: int, now: float) -> None:
         """Count records that members have settled."""

@@ -29,7 +29,7 @@ _NEWS = (AlreadySettledError, FencedError, UnknownGroupError, UnknownTopicError)
 
 
 class Transactions:
-    """Keeps the records that transactions consume until these are decided."""
+    """Reserves the records that a transaction consumes until its outcome is known."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class Transactions:
                     flow.durable = flow.window.floor
                     self._notifications.tell_committed(partition)
                 else:
-                    # The records are stored as settled already; the answer to this reports the new floor.
+                    # The records are already stored as settled. This proposal only gets the floor reported.
                     self._settling.floor(flow.key, flow.window.floor, now)
             self._progress.lease_ended(partition)
             self._notifications.wake(partition)

@@ -22,13 +22,13 @@ from holdfast.storage.retries import RetryRow
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Topics one group may read, and their partitions together.
+#: The maximum numbers of topics, and of partitions in total, that one group may read.
 MAX_TOPICS = 1_024
 MAX_PARTITIONS = 16_384
 
 
 class Restart(NamedTuple):
-    """Says that the log entry ``at`` made a group read a partition from ``offset`` on; 0: none did."""
+    """Records that log entry ``at`` moved a group to ``offset`` in a partition; ``at`` is 0 if none did."""
 
     at: int = 0
     offset: int = 0
@@ -153,7 +153,7 @@ def start_of(reader: Reader, definition: Definition, topic: TopicRow, partition:
 def missed_at_start(
     reader: Reader, definition: Definition, topic: TopicRow, partition: int, now_us: int
 ) -> int:
-    """Return at most how many records retention has removed from a group's start time on."""
+    """Return an upper bound for the records after a group's start time that retention has removed."""
     state = None if definition.start_us is None else partitions.read_state(reader, topic.id, partition)
     if state is None:
         return 0

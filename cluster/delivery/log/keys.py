@@ -24,10 +24,10 @@ def queue_ids_of(keys: list[bytes]) -> list[int]:
     return queue_ids if all(keys) and all(queue_ids) else list(map(queue_id_of, keys))
 
 
-#: The tenant of records that name none: they share one turn and one limit.
+#: Records without a tenant get this number, so they share one turn and one limit.
 NOBODY = 1
 
-#: Bits of a queue that tell the keys of one tenant apart; those above are the tenant's number.
+#: This many low bits of a queue id identify the key. The higher bits are the tenant's number.
 _KEY_BITS = 24
 _KEY_MASK = (1 << _KEY_BITS) - 1
 

@@ -10,7 +10,7 @@ from holdfast.storage.archive import NotLoadedError
 _K = TypeVar("_K")
 _V = TypeVar("_V")
 
-#: An attempt ends after so many misses, because no more chunks are fetched at once.
+#: An attempt ends after this many misses, because no more chunks are fetched at once.
 _MAX_MISSES = 32
 
 
@@ -27,8 +27,7 @@ class Lookups(Generic[_K, _V]):
         """Return ``find`` of each key, and forget the results.
 
         Raises:
-            NotLoadedError: a key lacks its chunk, and the first such key is reported. Call again after the
-                fetch.
+            NotLoadedError: raised for the first key that lacks its chunk. Call again after the fetch.
         """
         misses: list[NotLoadedError] = []
         for key in keys:

@@ -35,7 +35,7 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
     """Holds a stored batch and the range of it that was asked for.
 
     For a run of a batch that has lost records, ``row`` describes the run and ``data`` holds only the run.
-    For joined batches, ``row`` has the offsets, length and event times of all, and the rest of the first.
+    For joined batches, ``row`` has the offsets, length and event times of all; other fields are the first's.
     """
 
     row: IndexRow
@@ -126,7 +126,7 @@ def join_following(
     rows, batches = [head], [data]
     max_bytes, max_hole = min(max_bytes, MAX_JOINED_BYTES), _MAX_FILLED_HOLE if with_blanks else 0
     following = islice(_small_rows(reader, head, stop, max_bytes, max_hole, window), max_rows - 1)
-    # Only the bytes show where the join ends. The reads grow, so a short join reads little in vain.
+    # Only a batch's bytes show whether it can be joined. Reads start small, so a short join wastes little.
     while more := list(islice(following, 3 * len(rows))):
         found = _read_joinable(reader, more)
         rows += more[: len(found)]
@@ -136,7 +136,7 @@ def join_following(
     try:
         return _join(start, rows, batches)
     except CorruptBatchError:
-        # A batch that was damaged before it was stored matches the hash in its row.
+        # A batch that was damaged before it was stored passes the row's hash check. End the join before it.
         intact = list(takewhile(matches_checksum, batches))
         return _join(start, rows[: len(intact)], intact)
 

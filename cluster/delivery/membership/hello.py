@@ -23,7 +23,7 @@ MAX_CONCURRENCY = 10_000
 MAX_HOLDING = 200_000
 MAX_HELD_PARTITIONS = 16_384
 
-#: Characters of a consumer's name under protocol 0.
+#: The maximum length of a consumer's name under protocol 0, in characters.
 _MAX_NAME = 249
 _STARTS = ("earliest", "latest", "time_us", "cut")
 

@@ -77,8 +77,7 @@ class Members:
         """Register a member's new stream.
 
         Returns:
-            The member's previous stream, if that is open or still holds leases, and whether the member has a
-                seat.
+            The member's previous stream if it is open or holds leases, and whether the member has a seat.
         """
         member = session.member
         earlier = self.sessions.pop(member, None)

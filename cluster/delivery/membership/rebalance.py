@@ -65,7 +65,7 @@ class Rebalance:
         self.moving: frozenset[PartitionKey] = frozenset()
         #: Members that the operation in flight removes: one that reconnects now joins as a new member.
         self.leaving: frozenset[str] = frozenset()
-        #: Partitions that are to move, and by when they do at the latest.
+        #: Maps each partition that has to move to the deadline of its hand-over.
         self.draining: dict[PartitionKey, float] = {}
         self._group = group
         self.members = members

@@ -80,7 +80,7 @@ class Session:
 
     @property
     def name(self) -> str:
-        """Return how people know the member: by the name that it gave, or else by its id."""
+        """Return the member's display name: the name that it gave, or else its id."""
         return self.hello.name or self.member
 
     @property
@@ -97,7 +97,7 @@ class Session:
 
     @property
     def news(self) -> bool:
-        """Tell whether confirmations or committed offsets wait; they need no message of their own at once."""
+        """Tell whether confirmations or committed offsets are queued, which a delivery may carry."""
         return bool(self.confirmed or self.committed)
 
     def tell(self, **kind: Any) -> None:

@@ -38,7 +38,7 @@ class Flow(FlowRows):
         return NEVER_US if offset is None or (row := self.retrying.get(offset)) is None else row.due_us
 
     def retry_due_us(self, stamp_us: int) -> int:
-        """Return since when the next record of ``pick_retry`` is due, or a time after ``stamp_us``."""
+        """Return the due time of the next retry; it lies after ``stamp_us`` if none is due yet."""
         return self.due_us(self.retrying.next_due(stamp_us))
 
     def pick_retry(

@@ -46,7 +46,7 @@ class FlowRows(ABC):
         self.topic = topic
         #: The generation in which the current owner got the partition, or 0 if there are no owners.
         self.fence = 0
-        #: The last seek, by which redriven copies are skipped.
+        #: The group's last seek. A redriven copy is skipped if that seek rereads its original.
         self.restart = Restart()
         #: The floor the log holds, which lags behind ``window.floor``; the group sets it from results.
         self.durable = 0
@@ -56,10 +56,10 @@ class FlowRows(ABC):
         self.cursor = 0
         #: The flow tracks no record from this offset on. The value is never below the cursor.
         self.seen = 0
-        #: A named replay has settled records far ahead. ``seen`` passes them only in ``notice_gaps``, because
-        #: records below ``seen`` take more work and are exempt from ``max_retrying``.
+        #: A named replay starts with gaps: settled records far ahead. Only ``notice_gaps`` moves ``seen``
+        #: past them, because records below ``seen`` take more work and are exempt from ``max_retrying``.
         self.has_gaps = False
-        #: In a group that skips records, the cursor may go up to here before more records are judged.
+        #: Records below this offset have been checked for skipping, so the cursor may advance to it.
         self.judged = 0
         #: The log index of the last rewrite against which the records below ``seen`` were checked.
         self.rewritten_at = 0
@@ -67,13 +67,13 @@ class FlowRows(ABC):
         self.removed_held: list[int] = []
         #: A named replay reads no record from this offset on.
         self.stop = _NO_STOP
-        #: The cursor came to the end of the log; ``touch`` says that it has grown.
+        #: The cursor has reached the end of the log. ``touch`` clears this flag after an append.
         self.at_end = False
         #: Why delivery is paused, as last reported; see ``pause_changed``.
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
         self._releases: dict[int, tuple[Holder, int]] = {}
-        #: Undecided transactions that hold leases here, and the offsets that their members have renounced.
+        #: The undecided transactions with leases here, and their offsets that members acked or nacked since.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()
         self._dying: list[int] = []
@@ -232,7 +232,7 @@ class FlowRows(ABC):
         self._advance()
 
     def notice_gaps(self, end: int) -> None:
-        """Make the cursor look out for settled records up to an offset, if there are any."""
+        """Raise ``seen`` to ``end`` if a replay has settled records below it, so the cursor skips them."""
         if self.has_gaps and (gap := self.window.next_settled(self.seen)) is not None and gap < end:
             self.seen = end
 
@@ -252,7 +252,7 @@ class FlowRows(ABC):
         self._advance()
 
     def charge_unsent(self, offset: int) -> None:
-        """Make a record that was not begun wait for a charge, so that the cursor does not deliver it."""
+        """Mark an undelivered record as failed, so that the cursor does not deliver it."""
         self.retrying.charge(offset, 0)
         self.seen = max(self.seen, offset + 1)
 
@@ -301,7 +301,7 @@ class FlowRows(ABC):
         return self.pause != before
 
     def next_due_us(self) -> int | None:
-        """Return when the next retry or parked record is due, on the stamp clock; None if none waits."""
+        """Return when the next retry or parked record is due, by the log's clock; None if none waits."""
         return self.retrying.next_due_us()
 
     # -- what each kind of ordering does ------------------------------------
@@ -320,7 +320,7 @@ class FlowRows(ABC):
 
     @abstractmethod
     def _leave(self, offset: int, queue_id: int) -> None:
-        """Remove a record that was settled while it waited from its key queue."""
+        """Remove a waiting record from its key queue, because the record has been settled."""
 
     # -- helpers ------------------------------------------------------------
 
@@ -335,7 +335,7 @@ class FlowRows(ABC):
         return self._extended.get(offset, 0.0)
 
     def recharge(self, offset: int) -> Charged:
-        """Make a record that nobody holds wait for a change of its retry row."""
+        """Hold back an unleased record until the log has changed its retry row; return the charge."""
         row = self.retrying.get(offset)
         queue_id = 0 if row is None else row.queue_id
         self.retrying.charge(offset, queue_id)

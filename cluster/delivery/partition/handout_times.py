@@ -9,7 +9,7 @@ _RESOLUTION_S = 1.0
 
 
 class HandoutTimes:
-    """Keeps a bounded list of marks, which are dense for recent deliveries and sparse for old ones."""
+    """Keeps a bounded list of (lease, time) marks: many for recent deliveries, and few for old ones."""
 
     __slots__ = ("_marks",)
 
@@ -24,7 +24,7 @@ class HandoutTimes:
             return
         marks.append((lease, now))
         if len(marks) > _MAX_MARKS:
-            # Two periods are merged where that changes an age by the smallest share.
+            # Merge the two neighbouring periods whose merge causes the smallest relative error in age.
             ages = [now - time + _RESOLUTION_S for _, time in marks]
             at = min(range(1, len(marks) - 1), key=lambda i: ages[i - 1] / ages[i + 1])
             marks[at : at + 2] = [(marks[at][0], marks[at + 1][1])]

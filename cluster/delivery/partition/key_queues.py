@@ -3,10 +3,10 @@
 A queue holds the records of one key that are handled one at a time. It is
 
 =======  =============================================  =====================================
-free     nothing of it is out                           not in ``queues``
+free     no record is leased or waits                   not in ``queues``
 held     one record of it is leased, or a run of them   until all these leases have ended
-waiting  its first record failed, and is not due        until that goes out, or is settled
-ready    its first record may go out                    until somebody takes it
+waiting  its first record failed, and is not due        until the record is sent or settled
+ready    its first record may go out                    until a member is sent that record
 =======  =============================================  =====================================
 
 Nothing but the end of a lease frees a held queue: not a floor that passes, not a seek.

@@ -270,7 +270,7 @@ class KeyedFlow(Flow):
         return [it for it in begun if it.holder is holder and not self._is_ghost(it)]
 
     def _goes_round(self, it: Lease) -> bool:
-        # The rest of a run comes back whenever an earlier record fails, which is not its fault.
+        # Do not count a release that an earlier record of the same key has caused by failing.
         queue = self.key_queues.queues.get(it.queue_id)
         return not (queue and queue[0] < it.first) and super()._goes_round(it)
 

@@ -89,7 +89,7 @@ class Holder:
     alone: bool = False
     #: A batch waits for more credits until this time; fetch again then.
     linger_until: float | None = None
-    #: When deliveries were handed out, see ``Ages``.
+    #: The start times of the leases, which are used to enforce ``max_lease_ms``.
     ages: Ages = field(default_factory=Ages)
     #: The approximate times of all deliveries, which let a diagnosis name a stuck record.
     handouts: HandoutTimes = field(default_factory=HandoutTimes)
@@ -160,7 +160,7 @@ class RunLeases:
     __slots__ = ("_runs",)
 
     def __init__(self) -> None:
-        #: By holder: (first, end, lease), ascending, disjoint.
+        #: Each holder's runs as (first, end, lease), in ascending order and without overlap.
         self._runs: dict[Holder, list[tuple[int, int, int]]] = {}
 
     def add(self, holder: Holder, first: int, end: int, lease: int) -> None:

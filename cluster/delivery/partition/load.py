@@ -6,9 +6,9 @@ from collections import deque
 
 
 class Load:
-    """Estimates the bytes that one member has.
+    """Estimates how many bytes of unsettled records one member holds.
 
-    These are its newest deliveries, as many as make up its records in flight. That is exact as long as
+    The estimate assumes that the records in flight are the newest deliveries. That is exact as long as
     records are settled in the order of their delivery, and costs nothing for a single record.
 
     Args:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 
-#: Every fetch looks at the member's retries, so only this many beyond its calls are timed.
+#: Each fetch checks all timed retries, so at most this many are timed beyond the member's concurrency.
 _MOST_QUEUED = 128
 #: The measured times fade by this factor with each retry that ends.
 _FADING = 0.9
@@ -24,15 +24,15 @@ class RetryShare:
     calls: int = 1
     #: The member settles after each call. Other members may wait for more records before they settle any.
     is_handler: bool = False
-    #: The member has got no record since it paused. A single credit is then for its breaker's trial.
+    #: The member has got no record since it paused, so a single credit means a circuit breaker's trial.
     has_paused: bool = False
     #: The last fetch left a due retry for other members.
     has_left_some: bool = False
     #: The number of records that the member has been sent.
     sent: int = 0
-    #: For each retry: how many records have ended when it begins, and whether the member still has it.
+    #: Maps each retry to the value of ``_ended`` at which it starts, and a test of whether it is still held.
     held: dict[tuple[PartitionKey, int], tuple[int, Callable[[], bool]]] = field(default_factory=dict)
-    #: The seconds of calls that retries have taken beyond their half.
+    #: The seconds of handler time that retries have used beyond their half share.
     debt: float = 0.0
     _held_seconds: float = 0.0
     _running_seconds: float = 0.0
@@ -62,7 +62,7 @@ class RetryShare:
             return 0
         most, half = min((in_flight + credits) / 2, self.calls + _MOST_QUEUED), self.calls / 2
         if self._running_seconds:
-            # Quick retries mostly wait behind prefetched records, so it takes more to fill half the calls.
+            # Quick retries spend most of their time queued, so more are needed to occupy half the calls.
             most = min(most, half * self._held_seconds / self._running_seconds)
         elif self.is_handler and not self._held_seconds:
             most = min(most, half)

@@ -16,7 +16,7 @@ from holdfast.storage.retries import RetryRow, State
 
 
 class Retry(msgspec.Struct):
-    """Describes one failed, unsettled record. Times are microseconds on the stamp clock."""
+    """Describes one failed, unsettled record. Times are microseconds by the log's clock."""
 
     attempts: int  # Only attempts that the log has stored are counted.
     state: State

@@ -1,4 +1,4 @@
-"""Shares one member's time between suspects, which take the whole member, and all other records."""
+"""Shares a member's time between suspects (records that may crash it, and run alone) and other records."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _MIN_REST, _MAX_REST = 10.0, 600.0
 class SuspectTurns:
     """Lets other records go first for as long as the last suspects have taken."""
 
-    #: The member has yet to make up for the time since a suspect killed its predecessor.
+    #: Other records have not yet had priority for the downtime that a suspect may have caused.
     is_new: bool = True
     #: When the member was sent its last suspect.
     began: float | None = None
@@ -20,11 +20,11 @@ class SuspectTurns:
     _until: float = 0.0
 
     def rest(self, seconds: float, now: float) -> None:
-        """Make up for the seconds that suspects have taken."""
+        """Give other records priority for as many seconds as suspects have taken, within the bounds."""
         self._until, self._spent = now + min(max(seconds, _MIN_REST), _MAX_REST), 0.0
 
     def rests(self, now: float) -> bool:
-        """Tell whether the member, which holds no suspect, takes one only if it has nothing else to do."""
+        """Tell whether other records have priority over suspects now. The member must hold no suspect."""
         if self.began is not None:
             self._spent, self.began = self._spent + now - self.began, None
             if self._spent >= _MIN_REST:

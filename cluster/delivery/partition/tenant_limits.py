@@ -1,7 +1,7 @@
 """Enforces each tenant's concurrency and rate limits across all members and partitions of a group.
 
-They are kept where records are handed out, by the group's leader, so no member has to know of them. The rate
-is kept by the generic cell rate algorithm (GCRA, ITU-T I.371): a time for each tenant, no list of hand-outs.
+The group's leader applies the limits when it hands out records, so no member has to know of them. The rate is
+limited by the generic cell rate algorithm (GCRA, ITU-T I.371): a time for each tenant, no list of hand-outs.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from holdfast.cluster.group_definition import Definition
 MOST_RATED = 100_000
 #: A step back of more than this many seconds means that the clock was reset.
 _CLOCK_SET_BACK = 1.0
-#: The most seconds for which a tenant's retries leave its limits to its first attempts.
+#: After a retry, a tenant's first attempts have priority for at most this many seconds.
 _MAX_YIELD = 60.0
 
 
@@ -43,12 +43,11 @@ class TenantLimits:
         self.now = 0.0
         self.out: dict[int, int] = {}
         self.freed: dict[PartitionKey, None] = {}
-        #: When the next record of a tenant is due at its rate, in the order in which they were served.
+        #: When each tenant's rate allows its next record. The least recently served tenant comes first.
         self._due: dict[int, float] = {}
         self._waits: dict[int, dict[Waits, None]] = {}
         self._times: list[tuple[float, int]] = []
-        #: For each tenant: when its last retry began, and until when its new records take priority over
-        #: retries.
+        #: When each tenant's last retry began, and until when its new records have priority over retries.
         self._retried: dict[int, tuple[float, float | None]] = {}
         self._served = 0.0  # The last record was delivered at this time.
         self.redefine(definition)
