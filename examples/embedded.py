@@ -5,7 +5,7 @@ import tempfile
 
 import holdfast
 from holdfast.rpc import settings
-from holdfast.rpc.process.broker import Broker
+from holdfast.rpc.broker import Broker
 
 
 async def main() -> None:

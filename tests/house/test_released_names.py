@@ -6,6 +6,7 @@ import logging
 import pickle
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -78,3 +79,13 @@ def test_exported_classes_keep_their_released_members(release):
     then, now = public_names(released.environment(released.source(release))), public_names()
     assert "Client.publish" in then
     assert then < now, sorted(then - now)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [released.FOURTH_LEVEL, released.FIFTH_LEVEL])
+def test_the_imports_of_released_pages_and_examples_work(release):
+    released.source(release)  # This skips the test in a checkout without the history.
+    statement = r"from holdfast[a-z0-9_.]* import [A-Za-z0-9_]+(, [A-Za-z0-9_]+)*"
+    search = ["git", "grep", "-hoE", statement, release, "--", "README.md", "docs", "examples"]
+    for line in set(subprocess.check_output(search, cwd=Path(__file__).parents[2], text=True).splitlines()):
+        exec(line, {})
