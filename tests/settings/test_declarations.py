@@ -1,16 +1,19 @@
 """Every declared setting has its place in the signatures, the messages and the commands, and parses well."""
 
 import inspect
+import re
 from datetime import UTC, datetime
+from typing import get_args, get_type_hints
 
 import pytest
 
 import holdfast
-from holdfast.cli.run import command_tree
+from holdfast.cli.run import command_tree, run
 from holdfast.client.handlers.subscriber import Options
 from holdfast.settings.groups import GROUP_SETTINGS, RETRY_SETTINGS
 from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.v1 import bus_pb2, topics_pb2
+from holdfast.web.api.groups import Definition
 
 ALL = TOPIC_SETTINGS | GROUP_SETTINGS
 #: A handler has its patterns among its topics, and leaves the other two to operators.
@@ -51,6 +54,20 @@ def test_choices_have_the_numbers_of_the_wire(name):
     assert ALL[name].unit.numbers == {
         v.name.lower().removeprefix(f"{name}_"): v.number for v in values if v.number
     }
+
+
+@pytest.mark.parametrize("holder", [holdfast.GroupDefinition, Definition])
+def test_typed_fields_have_the_declared_choices(holder):
+    hints = get_type_hints(holder)
+    for name in hints.keys() & {"semantics", "ordering", "on_filter_error"}:
+        literal, _none = get_args(hints[name])
+        assert get_args(literal) == tuple(ALL[name].unit.numbers)
+
+
+@pytest.mark.parametrize(("command", "name"), [("consume", "ordering"), ("publish", "priority")])
+def test_other_commands_have_the_declared_choices(command, name, capsys):
+    assert run([command, "--help"]) == 0
+    assert re.search(rf"--{name} +\W?([a-z|]+)", capsys.readouterr().out)[1] == ALL[name].unit.metavar
 
 
 @pytest.mark.parametrize(("noun", "settings"), [("topic", TOPIC_SETTINGS), ("group", GROUP_SETTINGS)])
