@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.marks import RepeatedKeysError
@@ -10,9 +10,6 @@ from holdfast.errors import HoldfastError
 from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import errors_pb2, log_pb2, topics_pb2
-
-if TYPE_CHECKING:
-    pass
 
 
 def error_message(error: HoldfastError) -> errors_pb2.Error:
