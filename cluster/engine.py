@@ -39,10 +39,10 @@ __all__ = ["Engine", "EngineSettings"]
 
 # PySyncObj compares times strictly: wake just after a deadline, not at it.
 _TICK = 0.0001
-# A stopping leader waits at most so many seconds for its successor, in short turns.
+# A stopping leader waits at most this many seconds for its successor, in short turns.
 _HAND_OVER_LIMIT = 5.0
 _HAND_OVER_TURN = 0.005
-# Seconds between commits of a store that is full.
+# While the store is full, the engine commits it once per this many seconds.
 _COMMIT_FULL = 1.0
 
 
@@ -362,7 +362,7 @@ class Engine:
         core, clock = self.core, self._clock.monotonic
         if not core.leading:
             return
-        # Catching up, standing and winning may each take up to an election timeout.
+        # The successor's catch-up, its candidacy and the vote may each take an election timeout.
         deadline = clock() + min(3 * self._settings.election_min, _HAND_OVER_LIMIT)
         core.hand_over.ask("", deadline)
         while core.leader_id in (None, core.node_id) and core.hand_over.successors() and clock() < deadline:
@@ -415,8 +415,7 @@ class Engine:
         self._again = False
         if wait > 0:
             self._idle = True
-            # Check again, because a request that arrived before ``_idle`` was set did not wake the
-            # transport.
+            # Check again: a request that arrived before ``_idle`` was set did not wake the transport.
             due = requests.next_wakeup(now)
             if due is not None:
                 wait = max(0.0, min(wait, due - now))
@@ -528,12 +527,11 @@ class Engine:
         )
 
     def _check_room(self, now: float) -> None:
-        """Refuse appends before the store itself fails; take them again with some room to spare."""
+        """Refuse appends before the store is completely full; accept them again once a margin is free."""
         settings = self._settings
         self._next_usage = now + settings.usage_interval
         if (self._full or self.core.no_room or self._requests.refuses) and now >= self._next_commit:
-            # Deleted rows free space only at an LMDB commit, which small writes can postpone for a long
-            # time.
+            # Deleted rows free space only at an LMDB commit, which small writes can postpone for long.
             self._next_commit = now + _COMMIT_FULL
             self.core.commit_store()
             self._store.commit()

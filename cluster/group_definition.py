@@ -32,7 +32,7 @@ MAX_TOPICS = 64
 MAX_PATTERNS = 8
 #: The value of ``fair_by`` that makes each key a tenant. Any other value names a header.
 BY_KEY = "key"
-#: Characters of a filter. Applying an entry checks only this, so that no rule depends on the parser.
+#: A filter's maximum length. The state machine checks nothing else, so that no rule depends on the parser.
 _MAX_WHERE = 2_048
 _MAX_HEADER_NAME = 256
 _PATTERN = re.compile(rf"[A-Za-z0-9._*?-]{{1,{MAX_NAME}}}")
@@ -63,7 +63,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
 
     topics: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
-    exclude: tuple[str, ...] = ()  # what the patterns leave out
+    exclude: tuple[str, ...] = ()  # Topics that match these are left out of ``patterns``.
     semantics: Semantics = Semantics.AT_LEAST_ONCE
     ordering: Ordering = Ordering.PARTITION
     max_attempts: int = 0  # With 0, a record is retried forever.
@@ -75,22 +75,22 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     dead_letter_topic: str = ""
     start_latest: bool = False
     start_us: int | None = None  # With None, the group does not start at a time.
-    start_cut: tuple[bytes, int] | None = None  # history and log index
+    start_cut: tuple[bytes, int] | None = None  # A cut is a history id and a log index.
     max_unacked: int = DEFAULT_UNACKED
     max_retrying: int = _default("max_retrying")
-    max_lease_ms: int = 0  # 0: no bound
+    max_lease_ms: int = 0  # With 0, a lease has no maximum age.
     fair_by: str = ""  # If this is empty, the group has no tenants.
-    tenant_rate: int = 0  # records in ``tenant_rate_seconds``; 0: no limit
+    tenant_rate: int = 0  # A tenant gets this many records per ``tenant_rate_seconds``; 0 means no limit.
     tenant_rate_seconds: int = 1
-    tenant_concurrency: int = 0  # 0: no limit
-    where: str = ""  # empty: no filter
+    tenant_concurrency: int = 0  # With 0, there is no limit.
+    where: str = ""  # If this is empty, the group has no filter.
     dead_letter_filter_errors: bool = False
 
     @property
     def max_ahead(self) -> int:
         """Return how far delivery may run past a partition's oldest unsettled record.
 
-        Settled records count only towards a ``max_unacked`` below the default, which asks for a short window.
+        A ``max_unacked`` below the default limits this distance too, so settled records count towards it.
         """
         return self.max_unacked if self.max_unacked < DEFAULT_UNACKED else MAX_UNACKED_FAR
 
@@ -146,7 +146,7 @@ def check_filter(message: bus_pb2.GroupDefinition) -> None:
 
 
 def keeping_filter(message: bus_pb2.GroupDefinition, has: Definition | None) -> bus_pb2.GroupDefinition:
-    """Return a definition with the filter that the group has, unless it names a filter or its absence.
+    """Add the group's current filter to a definition, unless the definition sets or clears ``where``.
 
     Clients of earlier releases know no filters, and must not remove one by changing something else.
     The choice of dead letters for the filter's errors is kept too, while there is a dead-letter topic.
@@ -163,7 +163,7 @@ def keeping_filter(message: bus_pb2.GroupDefinition, has: Definition | None) -> 
 def without_filter_default(
     message: bus_pb2.GroupDefinition, has: Definition | None
 ) -> bus_pb2.GroupDefinition:
-    """Return a definition that removes the group's filter without the ``max_unacked`` of that filter.
+    """Clear the ``max_unacked`` that came with a group's filter, if the definition removes that filter.
 
     A caller who reads a definition and changes only ``where`` sends the filter's default back, and that
     default is too large for a group without a filter.
@@ -209,7 +209,7 @@ def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
     message = bus_pb2.GroupDefinition()
     for field, setting in _SETTINGS.items():
         value = None if field == "start" else getattr(definition, _attribute(field))
-        # A later setting is absent while it is off, so that lower feature levels store the same bytes.
+        # A setting of a later feature level is omitted while it is off, so older levels store the same bytes.
         if value is not None and (value or not setting.feature):
             write_field(message, setting.field, value)
     if definition.tenant_rate:
@@ -360,7 +360,7 @@ def check_sources(topics: Iterable[str], patterns: Iterable[str]) -> tuple[tuple
 
 
 def check_exclude(patterns: Iterable[str]) -> tuple[str, ...]:
-    """Return what the patterns of a route leave out, checked and sorted as for a group.
+    """Return the exclusion patterns of a route, checked and sorted as for a group.
 
     Raises:
         InvalidArgumentError: there are too many names, or one is malformed.
@@ -439,8 +439,7 @@ def _check_together(d: Definition) -> None:
     if d.dead_letter_topic and d.reads(d.dead_letter_topic):
         raise _invalid("dead_letter_topic", f"{d.dead_letter_topic!r} is a topic the group reads")
     if d.semantics == Semantics.AT_MOST_ONCE:
-        # A record is settled before it is delivered, so there are no retries and a key has nothing to wait
-        # for.
+        # A record is settled before its delivery, so there are no retries and no ack for a key to wait for.
         if d.ordering == Ordering.KEY:
             raise _invalid("ordering", "by key needs semantics other than at_most_once")
         if d.max_attempts:

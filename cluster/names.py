@@ -1,4 +1,4 @@
-"""Names of topics, groups and members, and patterns of them."""
+"""Checks and parses the names of topics, groups and members, and patterns of such names."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Reads all stored rows slowly and endlessly, to find damage while another replica still has the row.
 
 The scrub has no thread or timer, so its driver calls ``step`` at the time that the last step returned. A step
-is one short read transaction of a bounded number of bytes. At 4 MiB/s, what brokers do unless told otherwise,
+is one short read transaction of a bounded number of bytes. At 4 MiB/s, the default rate of a broker,
 it takes 0.1 to 0.6 % of a core, in steps of less than 2 ms. Log entries that are missing and keys out of
 order are damage, too.
 """
@@ -28,7 +28,7 @@ _ROW_BYTES = 2 * KIB
 _TABLES = tuple(Table)
 #: This sorts before every key.
 _FIRST = b""
-#: Stands for an unreadable base. It is above every index, so no entry is reported as missing.
+#: This replaces an unreadable base index of the log. It exceeds every index, so no entry counts as missing.
 _UNKNOWN = 1 << 64
 
 
@@ -44,14 +44,14 @@ class ScrubCounters:
 
 
 class Scrub:
-    """Reads every row of every table in turn and has what is damaged repaired.
+    """Reads every row of every table in turn, and requests the repair of damaged rows.
 
     Args:
-        store: read in short snapshots.
-        tell: told of each damaged row; ``Engine.repair``. Raises HoldfastError
-            when it takes none now: the next pass finds the row again.
-        rate: bytes a second, a small row counted as 2 KiB.
-        step_bytes: about what one step reads; one row may be larger.
+        store: the store, which is read in short transactions.
+        tell: requests the repair of a row, as ``Engine.repair`` does. If it cannot take the request, it
+            raises HoldfastError, and the next pass finds the row again.
+        rate: the bytes to read per second. A smaller row counts as 2 KiB.
+        step_bytes: the approximate bytes that one step reads; one row may be larger.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Scrub:
         self._emit = emit
         self._table = 0
         self._start = _FIRST
-        #: The log entry seen last.
+        #: The index of the log entry that was checked last.
         self._index = 0
 
     def step(self, now: float) -> float:

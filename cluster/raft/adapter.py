@@ -1,10 +1,10 @@
 """Gives PySyncObj the engine's clock, randomness, journal and poller.
 
 PySyncObj takes these from names of its module. Replacing names in the module
-would change every engine (and every stock object) in the process, so each
+would change every engine (and every plain SyncObj) in the process, so each
 engine instead gets its own copy of those functions that use such a name, with
 a globals mapping of its own. Nothing global is ever patched: engines with
-different clocks live side by side, and stock objects stay stock.
+different clocks live side by side, and other PySyncObj objects are unaffected.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ UNKNOWN_BY_NOW = "the deadline passed; the outcome is not known"
 
 
 class Answers:
-    """Collects a turn's answers; ``take`` hands over the callers' and sends the peers'."""
+    """Collects a turn's answers. ``take`` returns those for local callers, and sends those for peers."""
 
     def __init__(self, queue: ProposalQueue, emit: EventSink | None) -> None:
         self._queue = queue

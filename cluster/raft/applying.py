@@ -115,7 +115,7 @@ class Applying(RaftParts):
             self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # The state machine must read the feature level again.
-        # Handshakes rest on the committed members and history, so a restart must not forget the commit.
+        # Handshakes report the committed members and history, so the commit must survive a restart.
         self.journal.needs_commit = True
         return True
 

@@ -338,7 +338,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """
         self.succession.hear(event.hello)
         if event.reason == OLD_COPY:
-            # With a new name, the directory is not bound by the votes and acks that it has forgotten.
+            # Under a new name, the directory counts as a new voter, so its lost votes and acks do no harm.
             self.directory.renew()
             self.rejoin.forget()
             self.commit_store()

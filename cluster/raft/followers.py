@@ -68,8 +68,7 @@ class Follower:
         self.standby = False
         #: The index of the configuration that removed the peer, until the peer has received it; otherwise 0.
         self.leaving_at = 0
-        #: Whether the peer's votes and acks count. False for a voter that returned with another data
-        #: directory.
+        #: Whether the peer's votes and acks count. They do not if a voter's data directory has changed.
         self.trusted = True
         self.connected = False
         self.connected_at = 0.0
@@ -77,7 +76,7 @@ class Follower:
         self.silent_since = 0.0
         #: The peer's handshake on the current or the last link.
         self.hello = peer_pb2.Hello()
-        #: The id of the run of the peer's process in that handshake. It is known before the first frame.
+        #: The boot id in that handshake, which changes when the peer restarts. It is known before any frame.
         self.hello_boot_id = 0
         #: The peer's last ack to this node as leader: its term, its index and the peer's data directory.
         self.confirmed_term = 0
@@ -87,7 +86,7 @@ class Follower:
         self.reached_index = 0
         #: The peer's process is known to be gone.
         self.link_broken = False
-        #: The id of the run of the peer's process that this link belongs to.
+        #: The boot id of the peer's process on this link, which changes when the peer restarts.
         self.boot_id = 0
         self.link_fresh = True
         self.answered_round = 0

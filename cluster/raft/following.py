@@ -43,7 +43,7 @@ class Following(RaftParts):
             and not self.roster.votes
             and self.roster.configuration.is_standby(self.node_id)
         ):
-            # A promotion keeps cuts valid up to the stored commit index, and no further entry may store it.
+            # Store the commit index even when idle: after a promotion, only cuts up to it stay valid.
             journal.flush_commit_index()
         verdict = examine(
             append, messages.entries_of(append, commands), journal, self._SyncObj__raftCommitIndex, self.cures
@@ -51,8 +51,8 @@ class Following(RaftParts):
         no_room = False
         if verdict.entries and verdict.success:
             size = ENTRY_OVERHEAD + sum(len(command.data) for command, _, _ in verdict.entries)
-            # A refused entry holds up every deletion behind it. Only a follower that has told the leader
-            # that it is full, and that the leader can do without, may therefore keep its reserve.
+            # Refusing an entry also blocks later deletions, which would free space. So a follower keeps its
+            # reserve only if it has reported that it is full, and the leader has a majority without it.
             needed = append.quorum_full or not self.storage_low
             no_room = size > self.disk_room if needed else self.no_room or size > self.room
             if not no_room:

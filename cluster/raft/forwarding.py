@@ -34,7 +34,7 @@ class Forwarding:
         self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
-        #: The leaders that were asked, each with the last time at which no other leader was known.
+        #: Maps each leader that got forwarded operations to the last time when no other leader was known.
         self._led_at: dict[str, float] = {}
         #: Nothing is sent to the leader before this monotonic time.
         self.blocked_until = 0.0

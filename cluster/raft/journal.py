@@ -75,7 +75,7 @@ class StoreJournal:
     def __init__(self, store: Store, cache_bytes: int) -> None:
         self._store = store
         self._cache_limit = cache_bytes
-        #: The name of the data directory, once the node has read or drawn it.
+        #: The name of the data directory, once the node has read or generated it.
         self.directory: bytes | None = None
         self._history = b""
         self.reload()
@@ -136,9 +136,9 @@ class StoreJournal:
     def history(self) -> bytes:
         """Return the id of this log's history; empty until a committed configuration names this directory.
 
-        An uncommitted configuration does not count: two leaders may each have drawn an id, and the entry of
-        one of them will be truncated. Nor does one from before this broker's time: a recovered log begins
-        with configurations of the history before. Once known, the id changes only by ``continue_in``.
+        An uncommitted configuration does not count: two leaders may each have chosen an id, and the entry of
+        one of them will be truncated. Nor does one that lacks this directory: a recovered log begins with
+        configurations of the previous history. Once known, the id changes only by ``continue_in``.
         """
         if not self._history:
             for note in self._notes:
@@ -148,7 +148,7 @@ class StoreJournal:
         return self._history
 
     def continue_in(self, history: bytes) -> None:
-        """Take the id of a promoted history, of whose log this log is a prefix."""
+        """Adopt the history id of a promoted standby, whose log continues this log."""
         self._history = history
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:

@@ -10,14 +10,13 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import StandbyLag
 
-#: At this number of marks, a mark is dropped if its distance from the previous one is a small share of its
-#: age.
+#: At this many marks, the meter drops those that are close to the previous mark relative to their age.
 _MAX_MARKS = 4096
 _SHARE_OF_AGE = 0.02
 
 
 class _Mark(NamedTuple):
-    """Says when the log began to grow beyond an index, and how many bytes it had taken until then."""
+    """Records when the log grew beyond an index, and how many bytes had been appended by then."""
 
     last_index: int
     appended_bytes: int

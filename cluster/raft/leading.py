@@ -32,8 +32,7 @@ class Leading(RaftParts):
         reply = frame.append_reply
         commit = self._SyncObj__raftCommitIndex
         if not reply.success or reply.match_index > commit or reply.match_index < self.journal.last_index:
-            # An ack for a log that is already fully committed needs no tick: there is nothing to commit or
-            # send.
+            # Only an ack for a fully committed log needs no tick, as it leaves nothing to commit or send.
             self.stirred = True
         follower.replied(now)
         follower.storage_low = reply.storage_low

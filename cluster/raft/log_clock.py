@@ -7,7 +7,7 @@ from holdfast.cluster.ports import Clock
 #: The microseconds that the log clock advances per second while it waits for the wall clock to catch up.
 _SLOWER_US = 900_000
 
-#: Clocks that differ by so many microseconds are not merely imprecise: one of them is wrong.
+#: Clocks that differ by this many microseconds are not merely imprecise: one of them is wrong.
 LARGE_JUMP_US = 300_000_000
 
 

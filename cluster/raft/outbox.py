@@ -12,14 +12,13 @@ from holdfast.cluster.raft.messages import PeerFrame
 
 
 class Outbox:
-    """Holds frames in order; a success ack replaces the one before it in the turn if it confirms as much."""
+    """Holds frames in order. A success ack replaces the peer's previous one, unless it confirms less."""
 
     def __init__(self, transport: Transport, *, hold: bool = True) -> None:
         self._transport = transport
         self._hold = hold
         self._held: list[tuple[str, PeerFrame] | None] = []
-        #: For each node, the position of its last success ack in ``_held``, and the index that the ack
-        #: confirms.
+        #: For each node, the position of its last success ack in ``_held``, and the confirmed index.
         self._last_ack: dict[str, tuple[int, int]] = {}
 
     def send(self, node_id: str, frame: PeerFrame) -> bool:

@@ -8,8 +8,8 @@ needs only the fastest majority. So while nobody reads from a follower, the lead
 
 A follower with readers, on the other hand, hears each new commit index at once.
 
-An acknowledgement still means fsynced on a majority. The price is bounded by ``LATEST`` intervals: an unread
-follower lags by so much, and a follower that stalls delays one commit by so much.
+An acknowledgement still means fsynced on a majority. The price is bounded by ``LATEST`` intervals: a follower
+without readers lags by that time, and a follower that stalls delays one commit by that time.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Pacer:
         return (
             follower.unread
             and not follower.probing
-            # A follower that catches up is limited by its window alone.
+            # Nothing is held back from a follower that is still catching up.
             and next_index > follower.updated_index
             and now < (follower.updated_at + self._interval if appended else self.deadline(follower))
             and core.journal.appended_bytes - follower.updated_bytes < core.settings.batch_bytes

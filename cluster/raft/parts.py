@@ -23,7 +23,10 @@ from holdfast.cluster.raft.trimming import Trimming
 
 
 class RaftParts(RaftState):
-    """Holds the parts that ``RaftCore`` creates. A part knows the state, and only parts listed above it."""
+    """Holds the parts that ``RaftCore`` creates.
+
+    Each may use only the state and the parts listed above it.
+    """
 
     roster: Roster
     released_peers: ReleasedPeers

@@ -43,7 +43,7 @@ class QueueClock:
         self._entries = 0
         self._flush = Fastest()
         self._answer = Fastest()
-        #: The seconds of the latest flushes. The zeros keep a few slow flushes at the start from counting.
+        #: The durations of the latest flushes. The initial zeros keep a slow start from raising the median.
         self.flushes = deque([0.0] * 15, maxlen=15)
 
     def appended(self, waited_s: float) -> None:

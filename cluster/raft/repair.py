@@ -99,7 +99,7 @@ class Repair:
         self._led = False
         self._ended: list[Completed] = []
 
-    # -- who meets damage --------------------------------------------------------
+    # -- reports of damage -------------------------------------------------------
 
     def tell(
         self,
@@ -199,7 +199,7 @@ class Repair:
         if not self._wanted:
             return
         if core.leading and not self._led:
-            # A new leader restarts its repairs before it gives up leading.
+            # A new leader gives each repair its full time again, because a failed repair can stop it.
             for wanted in self._wanted.values():
                 wanted.since, wanted.next_at, wanted.failed = now, now, False
         self._led = core.leading
@@ -285,7 +285,7 @@ class Repair:
             return True
         return self._core.store.writer().get(Table.REFS, key) is not None
 
-    # -- who has it ------------------------------------------------------------------------
+    # -- exchanging rows with peers --------------------------------------------------------
 
     def on_request(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         """Send a peer a verified row. If the row is damaged here too, request its repair."""
@@ -417,7 +417,7 @@ class Repair:
         if self._core.emit is not None:
             self._core.emit(events.FrameDropped(follower.node_id, "foreign_row"))
 
-    # -- the end -------------------------------------------------------------------------------
+    # -- outcomes ------------------------------------------------------------------------------
 
     def _done(self, wanted: _Wanted) -> None:
         self._wanted.pop((wanted.table, wanted.key), None)

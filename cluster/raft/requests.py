@@ -166,8 +166,7 @@ class Requests:
                 cost = length + _OP_OVERHEAD
                 op = self._fit_reserve(proposal.op) if cost > self.room or self.storage_full else proposal.op
                 if op is None:
-                    # Refuse all records until the next check of space, so that later ones cannot overtake
-                    # this one.
+                    # Refuse all records until the next check of space, so that none overtakes this one.
                     self.storage_full = True
                     self.refused_bytes = max(self.refused_bytes, cost)
                     self._answers.fail(proposal, _full())
@@ -196,7 +195,7 @@ class Requests:
             budget -= size
 
     def _fit_reserve(self, op: bytes) -> bytes | None:
-        """Return an operation as a full leader appends it, or None if the leader refuses it."""
+        """Return the operation without tracebacks if it may use the storage reserve, or else None."""
         if carries_batches(op):
             return None
         op = without_tracebacks(op)

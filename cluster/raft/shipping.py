@@ -31,7 +31,7 @@ class _Made(NamedTuple):
 
 
 class Shipper:
-    """Sends what each follower lacks, as far as its window allows."""
+    """Sends each follower the entries that it lacks, as far as its flow-control window allows."""
 
     def __init__(
         self,
@@ -74,7 +74,7 @@ class Shipper:
         commit = core.commit_index
         beat, self.beat = self.beat, False
         since = self._commit_since
-        # With batching on, only followers with readers or a due batch are prompt, and neither should wait.
+        # With batching on, the pacer has already chosen who may wait. The others get the commit index now.
         tell_commit = self._pacer.enabled or (
             since is not None and now >= since + core.settings.commit_notice
         )
@@ -94,9 +94,9 @@ class Shipper:
         self._plan_notices(prompt, paced, now)
 
     def _sort_followers(self, now: float, last: int, beat: bool) -> tuple[list[Follower], list[Follower]]:
-        """Return the followers that get all news now, and those whose news may wait.
+        """Split the followers into those that are updated now, and those whose update may be batched.
 
-        Followers that the log no longer reaches get their snapshot instead.
+        A follower whose next entry was trimmed from the log is sent snapshot chunks instead.
         """
         core = self._core
         appended, self._last = last > self._last, last
@@ -142,7 +142,7 @@ class Shipper:
             hungry = {f: commit for f, commit in hungry.items() if self._entries(f, last, commit, now, made)}
 
     def _plan_notices(self, prompt: list[Follower], paced: list[Follower], now: float) -> None:
-        """Note when followers must get the news that they still lack."""
+        """Set the deadlines for sending the entries and commit indexes that were held back."""
         core = self._core
         commit = core.commit_index
         if not any(follower.told_commit < commit for follower in prompt):
@@ -157,7 +157,7 @@ class Shipper:
                     self._batch_due = deadline
 
     def announce_pause(self, seconds: float) -> None:
-        """Ask the voters that follow the log to wait so much longer for the next message."""
+        """Ask the voters that follow the log to wait ``seconds`` longer for the next message."""
         core = self._core
         for follower in self._roster.voters:
             next_index = core.next_index(follower)

@@ -1,11 +1,11 @@
-"""Sends the whole state to a follower that the log no longer reaches (faults 3, 4, 5, 17, 18, 19).
+"""Sends the whole state to a follower whose next entry was trimmed (faults 3, 4, 5, 17, 18, 19).
 
 The leader reads the state from one read transaction and sends it in chunks,
 each with the snapshot's id, its offset and a CRC, within a window of bytes that
 the follower's replies move on. Chunks sent and not yet acknowledged are kept
 (that is the window), so that a lost one is sent again. The follower fills a
-fresh environment beside its own and installs it in one step; what it answers
-before that keeps the leader in office but counts for nothing.
+fresh environment beside its own and installs it in one step; its earlier
+replies keep the leader from stepping down, but confirm no entry.
 
 The follower then needs every entry that was appended during the transfer. The
 leader keeps these entries (``backlog``), or each snapshot would be
@@ -62,7 +62,7 @@ class _Sending:
         self.progress_at = now
         #: When the leader last checked for lost chunks. A check does not count as progress.
         self.checked_at = now
-        #: The round that was sent behind the unacknowledged chunks to find out if they are lost; else 0.
+        #: The heartbeat round whose reply shows whether the unacknowledged chunks were lost, or 0.
         self.check_round = 0
         self._context: AbstractContextManager[Reader] | None = store.read(whole_rows=True)
         reader = self._context.__enter__()
@@ -171,7 +171,7 @@ class Snapshots:
     # -- leader's side -----------------------------------------------------------
 
     def feed(self, follower: Follower, now: float, beat: bool) -> None:
-        """Send what the window allows; with ``beat`` at least a sign of life."""
+        """Send as many chunks as the window allows. With ``beat``, send at least an empty chunk."""
         try:
             sent = self._feed(follower, now)
         except DamagedRowError as damage:
@@ -378,8 +378,7 @@ class Snapshots:
                 chunk.last_index <= core.journal.base_index
                 or core.journal.term(chunk.last_index) == chunk.last_term
             ):
-                # This node already has the snapshot's last entry, in its state or its log, so it needs no
-                # snapshot.
+                # This node already has the snapshot's last entry, so it needs no snapshot.
                 self.stop_receiving()
                 reply.installed = True
             else:

@@ -89,7 +89,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     entry_apply_s: float
     #: The commit index that a leader last reported, or 0. It may lie beyond the end of this node's log.
     heard_commit: int = 0
-    #: The present round of heartbeats. Followers echo the number, which dates their replies.
+    #: The current round of heartbeats. Followers echo the number, which shows how recent a reply is.
     round: int = 1
     _heard_leader_at: float
     #: The election deadline has passed since the leader was last heard.
@@ -217,7 +217,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             known.pop(follower.node, None)
 
     def start_round(self) -> int:
-        """Begin a round of heartbeats, which leaves in the same turn, and return its number."""
+        """Begin a round of heartbeats, which are sent in the same turn, and return its number."""
         self.round += 1
         return self.round
 

@@ -57,7 +57,7 @@ class Trimming:
         return target if target - base >= self._step else base
 
     def announce_standby_index(self) -> int:
-        """Note and return the position of the slowest standby that this leader's log reaches, or else 0."""
+        """Note and return the position of the slowest standby that needs no snapshot, or else 0."""
         base = self._core.journal.base_index
         reached = [index for standby in self._standbys() if (index := self._position(standby)) >= base]
         self._announced = min(reached) if reached else 0
@@ -95,8 +95,8 @@ class Trimming:
     def _standby_limit(self, position: int, extra_bytes: int = 0) -> int:
         """Return the highest index that may be trimmed for a standby at ``position``.
 
-        The kept log never takes more space than it leaves free. A part of it would be useless to the
-        standby, so all of it goes once it is too long.
+        The kept log never takes more space than it leaves free. A log with a gap is useless to the standby,
+        so nothing is kept for a standby that needs more.
         """
         core = self._core
         journal = core.journal

@@ -85,13 +85,11 @@ class Voting(RaftParts):
         if request.pre_vote:
             granted = self._would_vote(follower, request, now)
             if granted:
-                # Delay this node's own candidacy, so that it does not compete with the peer that asked
-                # first.
+                # Delay this node's candidacy, so that it does not compete with the peer that asked first.
                 self.pre_vote.clear()
                 wait = 0.05 + 0.1 * self.rng.random()
                 self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, now + wait)
-            # Hold the reply, because a founder may grant a pre-vote only once its status as a voter is
-            # durable.
+            # Hold the reply: a founder may grant a pre-vote only once its status as a voter is durable.
             self.outbox.hold(
                 follower.node_id,
                 self.envelope.vote_reply(current, for_term=request.term, granted=granted, pre_vote=True),
@@ -194,8 +192,7 @@ class Voting(RaftParts):
             if self.emit is not None:
                 self.emit(events.ElectionStarted(self._SyncObj__raftCurrentTerm + 1, False))
         if before == LEADER and state != LEADER:
-            # Set a new election deadline, because the old one dates from before this node became the
-            # leader.
+            # Set a new election deadline, because the old one was set before this node led.
             wait = self.settings.election_min
             wait += (self.settings.election_max - wait) * self.rng.random()
             self._SyncObj__raftElectionDeadline = now + wait

@@ -187,5 +187,5 @@ def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, b
 
 
 def producers_remedy(level: int) -> str:
-    """Say what helps when the cluster knows too many producers."""
+    """Return the advice for the error that the cluster has too many producers."""
     return UPGRADE_REMEDY if level < WIDE_LIMITS.level else "lower the brokers' maintenance.producer_idle_ms"

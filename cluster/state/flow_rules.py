@@ -83,7 +83,7 @@ class FlowEdit:
         self._committed = groups.committed(context.w, group, topic.id, partition)
         self.floor = self._committed or 0
         self._asked = False
-        self._chunks: dict[int, int] = {}  # These include the changes of this edit.
+        self._chunks: dict[int, int] = {}  # These bitmaps include the changes of this edit.
         self._dirty: set[int] = set()
         self._added = 0  # This counts the bits that this edit has set.
         self._above = self.row.settled_above
@@ -243,7 +243,7 @@ class FlowEdit:
             count_gap(self._context, self.group, self.topic, missed)
 
     def _count_for(self, replay: ReplayId, before: int) -> None:
-        """Store a replay's outcomes. Trimmed records that the floor passes without one count as missed."""
+        """Store a replay's outcomes. Trimmed records that the floor passes unhandled count as missed."""
         w, removed_below = self._context.w, min(self.floor, self.state.start_offset)
         missed, counts = 0, {True: 0, False: 0}
         if before < removed_below:

@@ -118,7 +118,7 @@ def _add_partitions(reader: Reader, found: groups_pb2.Group) -> None:
 
 
 def _waiting(reader: Reader, group: str, key: tuple[int, int], floor: int, row: FlowRow) -> int:
-    """Count a flow's retry rows, except those that a bounded step has left below the floor."""
+    """Count a flow's retry rows, except obsolete rows below the floor that are not deleted yet."""
     if not row.retrying:
         return 0
     left = retries.offsets(reader, flow_keys.flow_key(group, *key), 0, floor)

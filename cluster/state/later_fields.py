@@ -37,7 +37,7 @@ from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.v1 import log_pb2
 
-#: The feature of each later field, by its full name. Operations declare theirs in ``operations.py``.
+#: Maps each field added after level 1 to its feature. Operations declare theirs in ``operations.py``.
 SINCE: Mapping[str, Feature] = {
     **{f"holdfast.v1.Op.{name}": each.since for name, each in OPERATIONS.items() if each.since},
     **{f"holdfast.v1.TopicLimits.{each.field}": each.feature for each in TOPIC_LIMITS if each.feature},
@@ -106,7 +106,7 @@ def missing_feature(message: Message, level: int) -> Feature | None:
 
 
 def check_level(message: Message, level: int) -> None:
-    """Check that a level knows all of an operation or of a part of one, so that nothing is dropped silently.
+    """Check that a feature level supports every field of a message, so that none is dropped silently.
 
     Raises:
         FailedPreconditionError: an older release takes part, or did until a short while ago.

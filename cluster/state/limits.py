@@ -1,4 +1,4 @@
-"""Bounds of the replicated state."""
+"""Defines the limits of the replicated state."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     3: StateLimits(),
     4: StateLimits(),
     5: StateLimits(),
-    # These rows are on disk only, so the quota bounds them long before these numbers do.
+    # These rows take no memory, and the disk quota limits them long before these numbers do.
     6: StateLimits(max_marks_per_topic=10**9, max_marks=4 * 10**9, max_producers=10**9),
 }
 

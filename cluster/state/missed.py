@@ -1,6 +1,6 @@
 """Counts the records that retention or the deletion of a topic removes before a group has settled them.
 
-Neither reads all groups in one entry. A trim names the groups that were behind when it was planned, and
+No single log entry reads all groups. A trim names the groups that were behind when it was planned, and
 ``note_move`` remembers those that got a position since. A deleted topic keeps its rows until bounded steps
 have counted for every group.
 """
@@ -37,7 +37,7 @@ def note_move(context: EntryContext, group: str) -> None:
 def split_trim(trim: log_pb2.TrimOp, max_groups: int = StateLimits().scan_rows) -> list[log_pb2.Op]:
     """Split a trim into operations that name at most ``max_groups`` each. Only the last one drops batches.
 
-    If the last operation fails, the next plan counts for the groups of the others again. The count is then
+    If the last operation fails, the next plan counts the earlier operations' losses again. The count is then
     too high, but no loss is hidden.
     """
     ops = []
@@ -51,7 +51,7 @@ def split_trim(trim: log_pb2.TrimOp, max_groups: int = StateLimits().scan_rows) 
 
 
 def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start: int) -> None:
-    """Count for the batches that a trim is about to drop from a partition that begins at ``start``.
+    """Count the unsettled records that each group loses to a trim. The partition begins at ``start``.
 
     Raises:
         FencedError: too many groups have moved since the plan; nothing was written.
@@ -92,12 +92,12 @@ def _records_from(row: IndexRow, first: int) -> int:
 
 
 def note_deletion(context: EntryContext, topic: TopicRow) -> None:
-    """Begin the count for a topic that is being deleted."""
+    """Start counting the unsettled records that groups lose with a topic that is being deleted."""
     if context.level >= MISSED.level:
         cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
     if context.level >= DELETED_NAMES.level:
         records = sum(state.next_offset for _, _, state in partitions.scan_states(context.w, topic.id))
-        # An empty topic may have inherited a row, which must count towards the limit of these rows.
+        # An earlier topic of this name may have left a row, which must count towards the rows' limit.
         if records or any(topics.deleted(context.w, topic.name)):
             topics.note_deleted(context.w, topic.name, context.index, records)
 
@@ -133,7 +133,7 @@ def count_deletion(context: EntryContext, topic_id: int) -> bool:
 
 
 def count_gap(context: EntryContext, group: str, topic: TopicRow, count: int) -> None:
-    """Count the offsets of a gap that a group has just passed."""
+    """Count as missed the offsets of a gap in the archive that a group has just passed."""
     if (row := _visible_group(context.w, group)) is not None:
         _add(context.w, group, row, count, topic.name, context.time_us)
         # The coordinator warns the members when it reads the group's row again.

@@ -132,7 +132,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "cancel_replay": Operation(cancel_replay, since.REPLAYS),
     "report_damage": Operation(report_damage, since.LOSSES),
     "forget_chunks": Operation(forget_chunks, since.LOSSES),
-    # A change of topics wakes the jobs of every broker, which these two operations need.
+    # These two operations must wake the jobs of every broker, so they claim to change topics.
     "set_archive": Operation(archive_ops.set_archive, since.ARCHIVE, Touches.TOPICS),
     "check_archive": Operation(archive_ops.check_archive, since.ARCHIVE, Touches.TOPICS),
     "open_object": Operation(archive_ops.open_object, since.ARCHIVE),

@@ -188,7 +188,7 @@ def add_counts(
 
 
 def release_topic(w: Writer, topic_id: int) -> None:
-    """Count as missed what replays have not settled of a topic that is about to be deleted."""
+    """Count the replays' unsettled records in a topic as missed, before the topic is deleted."""
     for replay in list(scan_replays(w)):
         for window in replay.row.windows:
             if replay.row.counted and window.topic_id == topic_id:

@@ -132,7 +132,7 @@ def _opened(context: EntryContext, op: log_pb2.ReshapeOp) -> list[CommittedOffse
 
 
 def _note_restarts(context: EntryContext, group: str, opened: list[CommittedOffset]) -> None:
-    """Store a group's first positions as restarts, where records already follow them.
+    """Record a group's first positions like seeks, in the partitions that have records after them.
 
     A deleted group of the same name may have redriven some of those records.
     """

@@ -21,7 +21,7 @@ from holdfast.storage.port import Reader
 
 
 class _Link(NamedTuple):
-    """Describes one way from topics to another topic."""
+    """Describes a route or a group that copies records from its source topics to another topic."""
 
     kind: str
     name: str
@@ -67,7 +67,8 @@ def _check(r: Reader, new: _Link, field: str) -> None:
             by_topic[topic].append(link)
         for pattern in link.patterns:
             by_pattern[pattern].append(link)
-    # Groups could always pass their dead letters around among themselves, so a circle needs a route.
+    # Circles of groups' dead letters alone have always been allowed, so only circles with a route are
+    # refused.
     waiting = deque([(new.to, new.kind == "route", f"{new.to!r}")])
     seen = set()
     while waiting:

@@ -94,7 +94,7 @@ def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) 
 
 
 def notes_first_position(level: int, dead_letter_topic: str) -> bool:
-    """Tell whether a group's first position in a partition is stored as a restart."""
+    """Tell whether ``note_restart`` also records a group's first position in a partition."""
     return level >= (RESTARTS.level if dead_letter_topic else REDRIVES.level)
 
 

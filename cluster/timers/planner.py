@@ -75,7 +75,7 @@ class TimerPlanner:
 
     def plan(self, r: Reader, now_us: int) -> list[Step]:
         """Return steps for the timers that are due. Wait for their results before the next plan."""
-        # A hold lasts a moment. One that ends far ahead was set before the clock went back.
+        # Holds are short, so a hold that ends far ahead was set before the clock went back. Drop it.
         self._held = {key: at for key, at in self._held.items() if now_us < at <= now_us + 60 * SECOND_US}
         ready = [topic_id for topic_id, due_us in self._due_times(r).items() if due_us <= now_us]
         steps: list[Step] = []

@@ -81,7 +81,7 @@ class Portion:
     floor: int | None = None
     chunks: dict[int, int] = field(default_factory=dict)
     receipts: list[Receipt] = field(default_factory=list)
-    #: The bits of the offsets that count in a tally, by tally and chunk.
+    #: The offsets to count under each outcome (tally), as bitmaps by tally and chunk.
     tallies: dict[tuple[log_pb2.Tally, int], int] = field(default_factory=dict)
 
     def note(self, receipt: Receipt) -> None:
@@ -101,7 +101,7 @@ class Portion:
             self.tallies[key] = self.tallies.get(key, 0) | value
 
     def tally(self, tally: log_pb2.Tally, ranges: Iterable[Range]) -> None:
-        """Mark ranges of offsets that count in a tally when they are settled."""
+        """Mark ranges of offsets to be counted under an outcome, such as handled, once they are settled."""
         for chunk, value in bits.chunks_of(ranges).items():
             self.tallies[tally, chunk] = self.tallies.get((tally, chunk), 0) | value
 

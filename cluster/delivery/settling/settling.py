@@ -33,15 +33,14 @@ from holdfast.v1 import log_pb2
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
-#: Acks that nobody waits for get one operation per this many settle delays. An entry costs three brokers as
-#: much as it does to deliver a few hundred records. All groups use the same times, so that they share the
-#: entry.
+#: Acks that no caller awaits are stored once per this many settle delays, because a log entry costs three
+#: brokers as much as delivering a few hundred records. All groups use the same times, and so share the entry.
 SPACING = 10
 
-#: Pauses after a failure, in seconds: the first, and the longest of those that double from it.
+#: The pause after a failure starts at the first value and doubles up to the second, in seconds.
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 1.0
-#: A dead letter whose record is being fetched from the archive is tried again after so many seconds.
+#: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
 _FETCH_PAUSE = 0.05
 
 #: This error is stored with a record that is parked because it could not become a dead letter.
@@ -112,7 +111,7 @@ class Settling:
         self._no_room_until = 0.0
         self._no_charges_until = 0.0
         self._held = 0  # This many charges wait for disk space, or for their records' repair.
-        self._cold = 0  # The charges whose records are being fetched from the archive.
+        self._cold = 0  # This many charges wait for their records to be fetched from the archive.
 
     # -- queued changes -----------------------------------------------------
 
@@ -141,7 +140,7 @@ class Settling:
     def tally(
         self, key: PartitionKey, tally: log_pb2.Tally, ranges: Iterable[tuple[int, int]], now: float
     ) -> None:
-        """Have ranges of offsets counted by the operation that settles them; queue them in the same turn."""
+        """Count ranges under an outcome when they are settled. Call this together with ``settle``."""
         self._portion(key, now).tally(tally, ranges)
 
     def handled(self, key: PartitionKey, ranges: Iterable[tuple[int, int]], now: float) -> None:
@@ -380,7 +379,7 @@ class Settling:
         self._charges = kept
         return taken
 
-    # -- how it ended -------------------------------------------------------
+    # -- outcomes -----------------------------------------------------------
 
     def settled(self) -> Settlement:
         """Complete the operation in flight, which was applied: release its receipts, and return it."""

@@ -38,12 +38,12 @@ _INTERVAL = 0.1
 #: The seconds for which a link must last before a new data directory is accepted. Two brokers that were
 #: given the same id by mistake displace each other's links sooner than this.
 _SURE_AFTER = 1.0
-#: A wall clock that falls behind the monotonic one by more than this was set back. Microseconds.
+#: The wall clock was set back if it falls behind the monotonic clock by more than this many microseconds.
 _SET_BACK_US = 1_000_000
 
 
 class AutomaticChanges:
-    """Finds a leader's next step; on the engine's thread."""
+    """Chooses and appends the leader's next automatic change. It runs on the engine's thread."""
 
     def __init__(
         self,
@@ -119,7 +119,7 @@ class AutomaticChanges:
             without: members that are gone, and are not waited for. They are refused until they are upgraded.
 
         Raises:
-            FailedPreconditionError: another member cannot follow, or is not there to say so.
+            FailedPreconditionError: another member lacks that level, is away, or has lost its data.
         """
         core = self._core
         highest = core.settings.max_level
@@ -185,7 +185,7 @@ class AutomaticChanges:
         return latest if self._able_since_us - latest > _SET_BACK_US else self._able_since_us
 
     def _note_ability(self, blocked: list[tuple[str, str]]) -> None:
-        """Note since when all members can follow; a member that is away changes nothing."""
+        """Store since when all members support the next level. An absent member does not reset the time."""
         core = self._core
         if not blocked and not self._able_since_us:
             self._able_since_us = core.clock.wall_us()
@@ -220,7 +220,7 @@ class AutomaticChanges:
         return None
 
     def _with_new_directory(self, old: Configuration, now: float) -> Configuration | None:
-        """Make a learner of a voter that lost its data, or of a late founder; it will vote again."""
+        """Make a member whose data directory is new or not yet recorded a learner, until it catches up."""
         for member in old.members:
             follower = self._core.followers.get(member.node_id)
             if (
@@ -270,7 +270,7 @@ class AutomaticChanges:
             and follower.connected
             and not follower.probing
             and follower.hello.directory == member.directory
-            # While its log lists its lost directory, a learner refuses votes that an election may need.
+            # A learner refuses to vote while its log lists its lost directory, so it needs the newer entry.
             and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
             and follower.catch_up.round_time(core.clock.monotonic()) < core.settings.election_max
         )

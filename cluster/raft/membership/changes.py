@@ -83,7 +83,7 @@ class Changes:
         return bool(self._waiting) or self._appended is not None
 
     def tick(self, now: float) -> None:
-        """Begin the next change if the last one is committed, and end what is past its deadline."""
+        """Begin the next change if the last one is committed, and fail changes past their deadline."""
         if not self.busy:
             return
         core = self._core

@@ -46,7 +46,7 @@ class Departures:
         )
 
     def disconnect_removed(self, snapshot_index: Callable[[Follower], int]) -> None:
-        """End the links of removed brokers that the log will not tell of their removal.
+        """Disconnect the removed brokers that will never receive the log entry with their removal.
 
         Args:
             snapshot_index: gives the last index that a broker's snapshot would cover.
@@ -60,7 +60,7 @@ class Departures:
         core = self._core
         if peer.leaving_at:
             needs_snapshot = core.leading and core.next_index(peer) <= core.journal.base_index
-            # A snapshot skips the removal unless the snapshot is older.
+            # A snapshot that covers the removal replaces that entry, so the broker would never apply it.
             return needs_snapshot and peer.leaving_at <= snapshot_index(peer)
         # This node did not see the broker as a member, because the link began after the removal was appended.
         waits = core.leading and self._is_undecided(core.journal.configuration_index)

@@ -34,7 +34,7 @@ from holdfast.v1 import log_pb2
 
 
 class Founding:
-    """Tracks whether the first configuration is due; on the engine's thread, but for ``ask``."""
+    """Appends the first configuration when it is due. Only ``ask`` may be called from other threads."""
 
     def __init__(
         self,

@@ -25,7 +25,7 @@ class _Request(NamedTuple):
 class _Attempt(NamedTuple):
     term: int
     holds_until: float
-    #: The voter that was told to stand; None while the successor catches up.
+    #: The voter that was told to start an election, or None while the successor catches up.
     told: str | None = None
 
 
@@ -40,7 +40,7 @@ class HandOver:
         self._attempt = _Attempt(0, 0.0)
         #: The ``node_id`` of the request for which the last attempt began.
         self._attempted_for = ""
-        #: The voter that was told in the attempt before, and did not stand.
+        #: The voter that was told to start an election in the previous attempt, but did not take over.
         self._failed: str | None = None
         #: The request that ``tick`` has last seen, and the number of attempts that began for it.
         self._served, self._attempts = self._request, 0
@@ -57,7 +57,7 @@ class HandOver:
 
     @property
     def holds_appends(self) -> bool:
-        """Tell whether the log must not grow, because a successor is catching up or standing."""
+        """Tell whether the log must not grow, because a successor is catching up or being elected."""
         attempt = self._attempt
         return attempt.term == self._core.term and self._core.clock.monotonic() < attempt.holds_until
 

@@ -38,7 +38,7 @@ class Histories:
     """Compares this node's history with those of its peers; on the engine's thread.
 
     Attributes:
-        foreign: the members that had another history when they were last heard; for any thread.
+        foreign: the members that had another history when they were last heard. Any thread may read it.
     """
 
     def __init__(self, core: RaftState, roster: Roster) -> None:
@@ -47,7 +47,7 @@ class Histories:
         self._checked_with = b""
         #: This node follows no leader before this monotonic time.
         self.follows_from = float("-inf")
-        #: A peer with a history was refused as a stranger since the last tick.
+        #: Since the last tick, this node has refused an unknown peer that reported a history id.
         self._stranger_called = False
         self.foreign: frozenset[str] = frozenset()
         with core.store.read() as reader:
@@ -55,12 +55,12 @@ class Histories:
 
     @property
     def shown(self) -> bytes:
-        """Return the id that peers compare: this node's own, or else that of the leader that sent its log."""
+        """Return the history id for handshakes: this node's own, or that of the leader that sent its log."""
         log = self._core.journal
         return log.history or (self._source if log.last_index > FIRST_BASE_INDEX else b"")
 
     def new_id(self) -> bytes:
-        """Return an id for a history that this leader begins; its data directory's name is random."""
+        """Return an id for a new history. The data directory's random name makes the id unique."""
         core = self._core
         return xxhash.xxh3_128_digest(b"%s %d %d" % (core.directory.name, core.term, core.journal.last_index))
 
@@ -98,7 +98,7 @@ class Histories:
         return any(peer.hello.history or peer.hello.commit_index > last for peer in self._roster.voters)
 
     def is_shared_by_member(self, hello: peer_pb2.Hello) -> bool:
-        """Tell whether a peer and a member have shown the same id."""
+        """Tell whether a voter has reported the same history id as this peer."""
         voters = self._roster.voters
         return bool(hello.history) and any(peer.hello.history == hello.history for peer in voters)
 
@@ -107,7 +107,7 @@ class Histories:
         self._stranger_called |= bool(hello.history)
 
     def may_follow(self, leader: Follower, now: float) -> bool:
-        """Tell whether a leader is known to be of this node's history; if not, ask for its id again."""
+        """Tell whether a leader shares this node's history. If not, reconnect to get its current id."""
         if now < self.follows_from:
             return False
         own, hello = self.shown, leader.hello
@@ -122,10 +122,10 @@ class Histories:
         return False
 
     def _may_lack_id(self, leader: Follower) -> bool:
-        """Tell whether a leader that has shown no id is followed nevertheless."""
+        """Tell whether this node may follow a leader whose handshake has no history id."""
         if leader.member is not None and leader.member.directory == leader.hello.directory:
             return True
-        # The leader may need this voter to commit the first configuration again, and only then knows the id.
+        # The leader knows the id only once the first configuration is committed, which may need this voter.
         return not self._core.journal.history and self._roster.votes
 
     def _note_source(self, history: bytes) -> None:
@@ -142,7 +142,7 @@ class Histories:
         self._end_foreign_links()
 
     def _ask_members_again(self, now: float) -> None:
-        """Make the links anew on which members have shown no history, in case the stranger is the leader."""
+        """Reconnect to voters that reported no history id: their ids may prove an unknown leader genuine."""
         core = self._core
         if core.leader_id is not None:
             return

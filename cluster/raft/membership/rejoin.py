@@ -187,8 +187,7 @@ class Rejoin:
         if not self.joining:
             return
         if self._is_known_by_directory():
-            # The log identifies voters by data directory, so the votes of a lost directory do not bind this
-            # one.
+            # The log identifies voters by data directory, so the votes of a lost directory do not matter.
             self.joining = self.uncounted = False
             self._mark(Membership.JOINED)
             return
@@ -200,7 +199,7 @@ class Rejoin:
         self._settle(now)
 
     def _is_known_by_directory(self) -> bool:
-        """Tell whether the log shows that this node's vote cannot pass for that of a lost data directory."""
+        """Tell whether the log keeps this node's vote from being counted as that of its lost directory."""
         core = self._core
         configuration = core.journal.configuration
         if configuration is None:
@@ -284,7 +283,7 @@ class Rejoin:
         return quorum.is_majority(fresh, members) and waited
 
     def _knows_all_terms(self) -> bool:
-        """Tell whether all others have answered, and a majority of the members has forgotten nothing."""
+        """Tell whether all other members have answered, and a majority of all members has its data."""
         members = len(self._core.followers) + 1
         remember = sum(answer.joined for answer in self._answers.values())
         return len(self._answers) + 1 == members and quorum.is_majority(remember, members)
@@ -302,7 +301,7 @@ class Rejoin:
         # Votes and acks must wait until the mark is durable.
         self._core.journal.needs_commit = True
 
-    # -- the others ---------------------------------------------------------------
+    # -- answering other joining nodes --------------------------------------------
 
     def on_query(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         """Tell a joining node this node's term and state.

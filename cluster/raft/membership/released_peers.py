@@ -38,8 +38,8 @@ class ReleasedPeers:
     def allow_election(self, granted: Container[str]) -> bool:
         """Tell whether a candidate has the votes that it needs beyond a majority.
 
-        One of two voters that has not heard of the third might lead alone, in a term that the others have
-        given away. So both have to vote until the third voter is committed.
+        An old voter that has not heard of the third might lead alone, in a term in which the other two have
+        elected a leader. So both old voters must vote until the addition of the third is committed.
         """
         return all(voter.node_id in granted for voter in self._pair(self._core.commit_index))
 
@@ -58,7 +58,7 @@ class ReleasedPeers:
         return self._roster.configuration.level < PLAIN_MAJORITIES.level
 
     def _pair(self, committed: int) -> list[Follower]:
-        """Return the peers among the first two voters that have their data, while a third is uncommitted."""
+        """While the addition of a third voter is uncommitted, return the old voters that are intact peers."""
         roster = self._roster
         if self._core.journal.configuration_index <= committed or not self._may_take_part:
             return []

@@ -4,8 +4,8 @@ A cluster with one site takes the name that all its members have in their settin
 site, the configuration alone counts, so that a changed setting can neither give nor take a vote.
 
 A switch begins with an entry that only names another active site. The leader then promotes the members of
-that site like any learners, and hands over to one of them. That one demotes the other voters, one at a time.
-Each step follows from the configuration, so any later leader continues the switch.
+that site like any learners, and hands over to one of them. The new leader demotes the other voters, one at a
+time. Each step follows from the configuration, so any later leader continues the switch.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ def switched(old: Configuration, site: str, *, allow_fewer: bool) -> Configurati
 
 def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) -> Configuration | None:
     """Hand over to the active site, or return ``old`` with one voter fewer outside that site."""
-    # The former site keeps its votes until the new one survives as many failures as it is meant to.
+    # The former site keeps its votes until the new site has its full number of voters.
     if not old.is_switching or old.voters_in(old.active_site) < old.voters_wanted(old.active_site):
         return None
     leaving = {each.node_id: each for each in old.members if each.votes and each.site != old.active_site}

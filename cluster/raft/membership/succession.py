@@ -22,9 +22,9 @@ from holdfast.v1 import log_pb2, peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A link to a stopped broker breaks well within so many seconds, so a link that lasts proves a copy.
+#: If the link to a reportedly promoted standby lasts this many seconds, only a copy of it was promoted.
 _COPY_AFTER = 15.0
-#: A running broker makes a broken link again within so many seconds.
+#: A running broker reconnects within this many seconds after its link breaks.
 _GONE_AFTER = 3.0
 
 
@@ -33,17 +33,17 @@ class _Claim:
     """Holds a peer's handshake that names this node's history as a parent."""
 
     hello: peer_pb2.Hello
-    #: The first of these is this node's history.
+    #: The first parent in this list is this node's history.
     parents: list[log_pb2.ParentHistory]
     heard_at: float
     believed_at: float
 
 
 class Succession:
-    """Judges the promotions that peers report; on the engine's thread.
+    """Checks peers' reports that a standby was promoted. It runs on the engine's thread.
 
     Attributes:
-        fence: why this node is fenced, or an empty text; for any thread.
+        fence: why this node is fenced, or an empty string. Any thread may read it.
     """
 
     def __init__(self, core: RaftState, roster: Roster, histories: Histories) -> None:
@@ -81,7 +81,7 @@ class Succession:
             self._core.stirred = True
 
     def without_fenced(self, old: Configuration) -> Configuration | None:
-        """Return the leader's step that records the reported fences, or None if there are none."""
+        """Return ``old`` with the brokers that confirmed their fence taken out of ``unfenced``, or None."""
         self._confirmed = set(filter(old.is_unfenced, self._confirmed))
         left = tuple(member for member in old.unfenced if member.node_id not in self._confirmed)
         return replace(old, unfenced=left) if self._confirmed else None
@@ -131,7 +131,7 @@ class Succession:
         fenced = core.commit_index > shared or any(site in each.lost_sites for each in claim.parents)
         if not fenced:
             if claim.hello.fenced:
-                return False  # Only a broker of the promoted history can name that history.
+                return False  # A fenced peer does not report the promoted history's id.
             logger.warning(
                 "the standby %s was promoted; this broker follows it from log entry %d, and drops %d "
                 "uncommitted entries",
@@ -139,7 +139,7 @@ class Succession:
                 shared,
                 core.journal.last_index - shared,
             )
-            # The promoted log continues in the same term, so Raft would take these entries for equal ones.
+            # The promoted log has other entries of the same index and term, which Raft cannot tell apart.
             core.journal.deleteEntriesFrom(shared + 1 - core.journal.base_index)
             self._roster.refresh()
             # Operations that wait for a leader were meant for the former history, so they must expire first.

@@ -20,7 +20,7 @@ class Delivered:
     The Record objects are built when the first one is taken, to save memory and garbage collection.
 
     Args:
-        make: gives the records; called once at most.
+        make: builds the records. It is called at most once.
     """
 
     __slots__ = ("_records", "offsets", "topic")
@@ -34,7 +34,7 @@ class Delivered:
     def records(self) -> list[Record]:
         """Return one record for each offset."""
         if callable(self._records):
-            with CollectorPause():  # Collections would take a fifth of a consumer's time.
+            with CollectorPause():  # Garbage collection would take a fifth of a consumer's time.
                 self._records = list(self._records())
         return self._records
 

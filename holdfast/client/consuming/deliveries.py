@@ -13,7 +13,7 @@ from holdfast.client.consuming.in_flight import InFlightRecords, Place
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Acknowledger, Record
 
-#: Entries of a partition that may pile up before those of finished records are dropped.
+#: A partition may have this many spare entries in ``latest`` before those of settled records are dropped.
 _SLACK = 64
 
 
@@ -55,7 +55,7 @@ class Deliveries:
         self._prune_at: dict[Place, int] = {}
 
     def begin(self, member: Acknowledger) -> Delivery:
-        """Begin the next delivery, and return what its records refer to."""
+        """Number the next delivery, and return the object through which its records are settled."""
         self._number += 1
         return Delivery(member, self._number)
 

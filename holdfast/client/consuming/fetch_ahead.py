@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from holdfast.client.model.inputs import check_count
 
-#: The default bound of every consumer.
+#: This is the default prefetch limit of every consumer, in bytes.
 PREFETCH_BYTES = 32 << 20
 _MOST = 1 << 40
 

@@ -29,7 +29,7 @@ class FromThreads:
 
     @property
     def replay(self) -> str | None:
-        """Return the name of the member's replay, if it is the member of one."""
+        """Return the name of the replay that the member reads, or None."""
         return getattr(self._member, "replay", None)
 
     def ack(self, record: Record) -> Awaitable[None]:
