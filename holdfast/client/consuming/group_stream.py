@@ -24,7 +24,7 @@ _SILENCE_SECONDS = 1.0
 
 #: An idle member whose process was paused postpones the check of its leader for at most this many rounds.
 _UNCHECKED_ROUNDS = 20
-#: Each join resets the backoff, so a lasting internal error needs its own pause. Leases outlast this one.
+#: This pause follows an internal error, because each join resets the normal backoff. Leases outlast it.
 _AFTER_A_BUG_SECONDS = 1.0
 
 Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
@@ -35,7 +35,7 @@ class GroupStream:
 
     Args:
         give_up_after: seconds without a broker after which the stream fails. None means never.
-        timeout: bound of one search for the leader, in seconds.
+        timeout: the time limit of one search for the leader, in seconds.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class GroupStream:
         raise NotImplementedError
 
     def _is_idle(self) -> bool:
-        """Tell whether the application has nothing that another leader could have given to others."""
+        """Tell whether the member holds no record or partition that a new leader could give to others."""
         raise NotImplementedError
 
     def _check_readers(self, now: float) -> None:
@@ -182,7 +182,7 @@ class GroupStream:
         self._connection.subscribed_at = endpoint
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            # Writing to a dead call does not tell why it died, reading does.
+            # Only a read reports why the call failed, so give the reading task a moment.
             if not reading.done():
                 await asyncio.wait([reading], timeout=0.2)
             if reading.done() and not reading.cancelled():
@@ -199,7 +199,7 @@ class GroupStream:
         except asyncio.InvalidStateError:
             raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
         finally:
-            self._connection.subscribed_at = None  # The leader may be gone, and no stream would notice.
+            self._connection.subscribed_at = None  # Later joins must search again: the leader may be gone.
             await cancel(tasks)
             call.cancel()
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-#: The number of a *probe*: an empty Settle, which the leader answers at once. Real numbers stay lower.
+#: The Settle number that marks a *probe*, an empty Settle that the leader answers at once. Others are lower.
 PROBE = 1 << 62
 #: Whatever the ack timeout is, a broker's keepalive ends the stream of a frozen process soon after this time.
 MAX_TRUST_SECONDS = 15.0
-#: A member that was away for longer may have been taken for gone, because leaders wait for 1.5 s.
+#: A member that was paused or disconnected for longer may have lost its leases: leaders wait only 1.5 s.
 AWAY_SECONDS = 1.4
 
 
 class LeaseClock:
-    """Counts from the sending of the last answered probe, because a buffered answer may be of any age.
+    """Times the leases from when the last answered probe was sent, because an answer may be read late.
 
-    A member that stands still, or has no stream, may miss an election or the end of its stream. It therefore
-    also needs a new answer after a gap in its pulses.
+    A member that is paused, or has no stream, may miss an election or the end of its stream. It therefore
+    also needs a new answer if ``pulse`` was not called for a while.
 
     Args:
         wall_us: the wall clock. A loop's clock stands still in a suspended machine, and in a turn of uvloop.
@@ -60,7 +60,8 @@ class LeaseClock:
             self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
             if is_probe:
                 if now - self._last_gap_us < MAX_TRUST_SECONDS * 1e6:
-                    # A program that keeps blocking its loop would otherwise never get a fresh answer.
+                    # Tolerate gaps for a while, or a program that often blocks its loop could begin no
+                    # record.
                     self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
                 self._last_gap_us = now
 

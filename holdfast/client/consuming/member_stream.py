@@ -63,7 +63,7 @@ class MemberStream(GroupStream):
     ``Membership`` adds the methods that the application calls.
 
     Args:
-        max_in_flight: records handed out and not settled, at most.
+        max_in_flight: the maximum number of delivered records that are not settled.
         queues: the application takes records long before it works on them.
         claims_work: after a reconnection, claim the records that the application is working on.
     """
@@ -97,7 +97,8 @@ class MemberStream(GroupStream):
         self._at = 0  # This many records of the first delivery have been taken.
         self._deliveries = Deliveries(self._all_handed)
         self._reused = ReusedOffsets()
-        #: Says that a new history dropped acks or nacks. The next ``settled()`` raises it.
+        #: This error is set if a restore of the cluster dropped acks or nacks. The next ``settled()`` raises
+        #: it.
         self._dropped: HistoryChangedError | None = None
         self._joined_us = connection.effects.wall_us()
         self._committed: dict[tuple[str, int], int] = {}
@@ -122,20 +123,20 @@ class MemberStream(GroupStream):
         self._progress = asyncio.Event()
         self._flush_now = asyncio.Event()
         self._flush_planned = False
-        #: The broker allows acks to be collected for so many seconds after the last Settle.
+        #: The broker allows acks to be collected for this many seconds after the last Settle.
         self._ack_interval = 0.0
         self._last_settle_at = -math.inf
         self._flush_alarm = Alarm(self._flush_now.set)
         #: The number of callers that wait for outcomes to become durable.
         self._awaiting = 0
-        #: The last Settle said that nobody waits for it.
+        #: The last Settle had ``may_wait`` set, which allows the broker to delay storing it.
         self._said_may_wait = False
         self._heartbeat_s = 1.0
         self._said = self._last_heartbeat = 0.0
         self._is_joining = True
         #: The newest lease, and the newest before the last assignment, which may have come from a seek.
         self._last_lease = self._lease_before_seek = 0
-        #: The group's longest lease. With 0, no record is ever overdue.
+        #: The group's limit on a lease's age. With 0, no record is ever overdue.
         self.max_lease_ms = 0
         self.may_begin = self._lease_clock.is_valid
         #: Names this connection in transactions; empty between connections.
@@ -174,11 +175,11 @@ class MemberStream(GroupStream):
     def _plan(self) -> None:
         """Flush the pending messages now if few records are in flight; otherwise linger to batch them."""
         if self._collects_acks():
-            # A nack that follows must be planned anew, because it does not wait.
+            # Clear the flag, so that a later nack, which must not wait, schedules its own flush.
             self._flush_planned = False
             self._flush_alarm.ring_by(self._last_settle_at + self._ack_interval)
         elif 0 < self._hello.replay.rate * 4 * _REPLAY_LINGER_SECONDS <= self._max_in_flight:
-            # The replay waits for its rate and not for credits, so fewer messages cost it no speed.
+            # The replay's rate limits its speed, not its credits, so lingering longer does not slow it.
             self._loop.call_later(_REPLAY_LINGER_SECONDS, self._flush_now.set)
         elif 2 * self._handed.open < self._max_in_flight:
             # The broker may be waiting for these acks, so lingering would lengthen every round trip.
@@ -277,7 +278,7 @@ class MemberStream(GroupStream):
         if self._going:
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
             self._going = []
-        # A Leave also pauses delivery, so a member that waits to leave sends a pause only if it gets records.
+        # A Leave pauses delivery too, so a leaving member sends a pause only if it still gives records back.
         idle = self._waits_to_leave and not settles
         if self._paused_there != self._paused and not (self._leaving or idle):
             self._paused_there = self._paused
@@ -327,7 +328,8 @@ class MemberStream(GroupStream):
                 self._connected(call, backoff)
                 self._flush_now.set()
             elif kind == "delivery" and not self._granted:
-                # The broker waits for credits, so they go first: starting a read costs 5% of a round trip.
+                # Send the credits that the broker awaits before the next read, which costs 5% of a round
+                # trip.
                 await asyncio.sleep(0)  # The application runs.
                 await asyncio.sleep(0)  # The writing task runs.
 
@@ -491,7 +493,7 @@ class MemberStream(GroupStream):
             place = ("", 0) if slot is None else slot.place
             parts.append((place, sparse.slot, from_sparse(place, sparse, data, source)))
         if self._hello.key_runs and not self._all_handed.in_order:
-            parts.sort(key=lambda part: part[0])  # Brokers assume this order when they blame a crash.
+            parts.sort(key=lambda part: part[0])  # Brokers assume this order to find a crash's suspects.
         for _, number, delivered in parts:
             self._enqueue(number, delivery.lease, delivered)
 
@@ -500,7 +502,7 @@ class MemberStream(GroupStream):
         self._granted = max(0, self._granted - count)
         if self._metrics is not None:
             self._metrics.received(delivered.topic, self._hello.group, self._server, count)
-        # A plain subscriber claims nothing when it reconnects. Its running work counts for this delivery.
+        # A plain subscriber is resent its records on reconnection. An ack of the earlier copy still counts.
         anew = self._handed.without_unclaimed(slot_number, delivered.offsets)
         slot = self._handed.deliver(slot_number, lease, delivered.offsets)
         if slot is None:
@@ -538,7 +540,7 @@ class MemberStream(GroupStream):
             self._tell(refused)
         if PROBE in numbers:
             if self._handed.open and self._lease_clock.may_have_expired():
-                # Only the claims of a new stream show which records are still this member's.
+                # Reconnect, because only a Welcome lists the records that this member still holds.
                 text = "this member's leases may have run out during a pause or an outage; it joins again"
                 logger.warning("group %s: %s", self._hello.group, text)
                 raise UnavailableError(text)

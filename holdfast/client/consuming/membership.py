@@ -86,7 +86,7 @@ class Membership(MemberStream):
         self._on_end = on_end
         self._refusal_lines = LogLimit(1)
         self.readers = Readers()
-        #: The member itself, also where ``self`` is the application's handle.
+        #: The real member object, even if ``self`` is the application's handle (see ``readers.py``).
         self._itself = self
         self._unread_leave: asyncio.Task[None] | None = None
         self._runner = self._begin()
@@ -284,8 +284,7 @@ class Membership(MemberStream):
     async def _more(self) -> bool:
         """Wait until records may have arrived; return False if the member is closed."""
         if self._closing or self._failure is not None:
-            # Without this yield, a program that asks in a loop would block all other tasks, even its
-            # shutdown.
+            # Without this yield, a program that asks in a loop would block all tasks, even its shutdown.
             await asyncio.sleep(0)
         if self._failure is not None:
             raise self._failure
@@ -381,7 +380,7 @@ class Membership(MemberStream):
         return self._history_changes != self._connection.history.changes or self._reused.is_outdated(record)
 
     def _refuses(self, record: Record) -> bool:
-        """Refuse the outcome of an earlier history or an earlier delivery, and return whether it is one."""
+        """Refuse an ack or nack for an earlier history or an earlier delivery; return True if refused."""
         if self._reused.earlier_ends and self._reused.is_outdated(record):
             self._refuse_outdated(record.topic, record.partition, record.offset, record.offset)
             return True

@@ -1,4 +1,4 @@
-"""Tells a member's records of an earlier history from the records that have their offsets now. No I/O.
+"""Distinguishes records from before a restore from the records that now have their offsets. No I/O.
 
 The application may acknowledge a record long after a restore. Acks name offsets, so that ack would settle
 another record, which nobody has handled. The time of append tells the two apart.

@@ -16,7 +16,7 @@ from holdfast.client.handlers.timers import Timers
 logger = logging.getLogger(__name__)
 
 _THREADS = 4
-#: A chain runs its functions through the ``Calls`` that called it, which has to know of their threads.
+#: ``chain`` runs each function through the current ``Calls``, which must know if a function is in a thread.
 _run_chained: ContextVar[Callable[[Callable[[Any], Any], object], Awaitable[None]]] = ContextVar("run")
 
 

@@ -1,4 +1,4 @@
-"""Decides for the handler runner: records in, decisions out. No I/O, no clock.
+"""Decides when the handler runner begins, cancels and settles records. No I/O, no clock.
 
 A record waits behind earlier records of its *queue* (its partition or key), and then for one of the
 ``concurrency`` *slots*. Its outcome is reported once, when its call ends or is abandoned.
@@ -95,7 +95,7 @@ class RunnerCore:
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
-        #: More records may be here than a slow handler should hold.
+        #: The prefetch has grown, so surplus records may have to be given back if the handler slows down.
         self._may_hoard = False
         #: At-most-once records cannot be given back, so waiting records are always handled.
         self._keeps = options.settled_before
@@ -179,7 +179,7 @@ class RunnerCore:
         """Tell whether the runner has finished: all outcomes are reported, and no call will begin."""
         return self._phase is _Phase.LEFT
 
-    # -- events ------ ----------------------------------------------------------------
+    # -- events -----------------------------------------------------------------------
 
     def deliver(self, records: Iterable[Record], now: float, *, selected: bool = False) -> list[Decision]:
         """Queue delivered records, and begin those for which slots are free.
@@ -289,7 +289,7 @@ class RunnerCore:
         return out
 
     def fill(self, now: float) -> list[Decision]:
-        """Begin waiting records in the slots that the core beside this one has freed."""
+        """Begin waiting records in free slots, such as those that the core in ``beside`` has freed."""
         out: list[Decision] = []
         self._fill(now, out)
         return out
@@ -582,7 +582,7 @@ class RunnerCore:
     # -- the flow of records -----------------------------------------------------------
 
     def _steer(self, out: list[Decision], *, again: bool = False) -> None:
-        """Pause delivery while stopping, resting or with all slots abandoned; otherwise resume it.
+        """Pause delivery during a stop, an open breaker, or with all slots abandoned; else resume it.
 
         Args:
             again: ask for another trial record if the breaker is half-open.

@@ -101,13 +101,13 @@ class FlowControl:
         return False
 
     def _is_bad(self, record: Record) -> bool:
-        """Tell whether a later record has succeeded since this one first failed, so that it is no outage."""
+        """Tell whether the record is at fault, not an outage: a later record succeeded since it failed."""
         place = record.topic, record.partition
         is_passed = record.attempt > 1 and record.offset < self._handled.get(place, 0)
         return is_passed and (*place, record.offset) not in self._newly_failed
 
     def tick(self, now: float, out: list[Decision]) -> bool:
-        """Half-open the breaker once its rest is over; return True if it did so now."""
+        """Half-open the breaker once its pause is over; return True if it did so now."""
         if self._circuit is None or not self._circuit.tick(now):
             return False
         if not self._has_deferred:

@@ -47,7 +47,7 @@ IsBlocked = Callable[[], Awaitable[bool]]
 
 
 async def poll_pause(is_blocked: IsBlocked) -> None:
-    """Wait while the cause of a refusal lasts, up to the next warning. Each join can add a log entry."""
+    """Poll until a refusal's cause is gone or a warning is due. Joining instead could add log entries."""
     for _ in range(round(_WARN_SECONDS / _POLL_SECONDS)):
         await asyncio.sleep(_POLL_SECONDS)
         if not await is_blocked():
@@ -179,7 +179,7 @@ class GroupSetup:
             logger.warning("group %s: handler %s changed %s", self._group, self._handler.name, described)
 
     def _essentials(self) -> GroupDefinition:
-        """Return the handler's definition without the settings that it can work without."""
+        """Return the handler's definition with only its topics, semantics, ordering and filter."""
         essentials = GroupDefinition()
         essentials.CopyFrom(self._wanted)
         for field, _ in self._wanted.ListFields():
@@ -209,7 +209,7 @@ async def _is_missing(connection: Connection, topic: str) -> bool:
 
 
 def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:
-    """Yield a warning if the group reads more than a handler does, and one if it leaves out more."""
+    """Yield warnings if the group reads topics that the handler does not, or excludes additional ones."""
     own, group = handler.options.definition(), handler.options.group
     more = sorted({*has.topics, *has.patterns} - {*own.topics, *own.patterns})
     more += sorted({*own.exclude.patterns} - {*has.exclude.patterns})
@@ -232,7 +232,7 @@ def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[s
 
 
 def filter_warnings(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:
-    """Yield the warnings about a handler's filter, or one if only its group names a filter."""
+    """Yield the warnings of a handler's filter, or a warning that only its group has a filter."""
     where = handler.options.where
     if where:
         yield from Condition(str(where)).warnings

@@ -128,7 +128,7 @@ class Hooks:
         for task in dict.fromkeys((*self._last.values(), *self._assigning)):
             task.cancel()
 
-    # -- in turn ------------------------------------------------------------------------
+    # -- running each partition's hooks in order ----------------------------------------
 
     def _before(self, partitions: Iterable[Partition]) -> set[asyncio.Task[None]]:
         return {self._last[each] for each in partitions if each in self._last}

@@ -113,7 +113,7 @@ class HandlerHost:
 
     @contextmanager
     def _claim(self, grace: float) -> Iterator[None]:
-        """Mark the handlers as running, so that ``stop`` counts and a second run is refused."""
+        """Mark the handlers as running, so that ``stop`` takes effect and a second run is refused."""
         self.check()
         self._grace = grace
         self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
@@ -178,7 +178,7 @@ class HandlerHost:
             text = "stopping when what runs has ended (calls: %d, at most %g s)%s"
             if self._signalled:
                 logger.warning(text, running, grace, "; a second signal cancels it")
-            else:  # The program asked for it, often from the one call that is running.
+            else:  # The program called ``stop``, often from the running handler, so no warning is needed.
                 logger.info(text, running, grace, "")
         self._stopped = True
         for runner in self._runners:

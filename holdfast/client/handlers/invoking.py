@@ -36,7 +36,7 @@ Apart: TypeAlias = dict[Job, BaseException]
 
 
 class Invoking:
-    """Calls a handler with jobs. To be made on the loop that the connection belongs to.
+    """Calls a handler with jobs. It must be created on the connection's event loop.
 
     Args:
         transaction: opens a call's transaction. With None, the handler's return settles the records.

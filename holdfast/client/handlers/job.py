@@ -65,7 +65,7 @@ class Job:
         self.due: float | None = None
         #: The reason why the call was cancelled, if it was.
         self.why: Why | None = None
-        #: The call has failed for a reason that lies in its record.
+        #: The handler raised ``RetryLater`` for this record alone, so the breaker ignores the failure.
         self.is_refused = False
         #: The broker has taken the record back, so no outcome is reported.
         self.lost = False
@@ -73,7 +73,7 @@ class Job:
         self.leaving = False
         #: The outcome has been reported, although the call may still run.
         self.told = False
-        #: The record is settled without a call, because it is another group's.
+        #: The record is settled without a call: it is redriven for another group, or its type is unknown.
         self.skip = False
         #: The record is a deletion, and the handler has got None for it.
         self.takes_deletion = False
@@ -91,7 +91,7 @@ class Job:
         return self.why is not None
 
     def options(self, member: Options) -> Options:
-        """Return the options of this job's call, given those of its member."""
+        """Return the options of this job's own handler, or else ``member``, the member's options."""
         return member if self.handler is None else self.handler.options
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""Calls a handler's ``prune`` now and then, so that what it remembers of handled records stays bounded."""
+"""Calls a handler's ``prune`` periodically, so that the handler can delete old marks of handled records."""
 
 from __future__ import annotations
 

@@ -145,7 +145,7 @@ class JobQueues:
             insort(self._ready, behind.popleft(), key=_NUMBER)
 
     def trim(self, keep: int, longest_run: int) -> list[Job]:
-        """Remove and return the jobs behind the first of overlong queues, then the newest beyond ``keep``."""
+        """Cut overlong queues to their first job, drop the newest jobs beyond ``keep``, and return both."""
         overlong = [queue_id for queue_id, behind in self._busy.items() if len(behind or ()) >= longest_run]
         gone = [job for queue_id in overlong for job in self.drop_behind(queue_id)]
         while self._ready and self.waiting > keep:

@@ -161,7 +161,7 @@ class Runner:
         self._begun: deque[Job] = deque()
         self._idle: deque[asyncio.Future[None]] = deque()
         self._workers: list[asyncio.Task[None]] = []
-        #: Which worker a call runs in.
+        #: Maps each running call to its worker task.
         self._at: dict[Job, asyncio.Task[Any]] = {}
         self._main: asyncio.Task[Any] | None = None
         self._closing = False
@@ -273,7 +273,7 @@ class Runner:
         self._do(self._core.assigned(fences))
 
     def revoke(self, topic: str, partition: int, within: float = 0.0) -> None:
-        """Hand a partition over to another member, ``within`` so many seconds."""
+        """Hand a partition over to another member in at most ``within`` seconds."""
         self.take_settled()
         self._do(self._core.revoke(topic, partition, self._timers.time(), within))
 
@@ -341,7 +341,7 @@ class Runner:
     # -- decisions out --------------------------------------------------------------------
 
     def _do(self, decisions: list[Decision], ended: Job | None = None) -> None:
-        """Carry out the core's decisions, and offer the slots that are free to the runner beside this one."""
+        """Carry out the core's decisions, then offer free slots to the live and the replay runner."""
         self._carry_out(decisions, ended)
         if self._beside is not None:
             live, replay = (self, self._beside) if self._live is None else (self._live, self)
@@ -483,7 +483,7 @@ class Runner:
                 return
         except HoldfastError as error:
             self._fail(error)
-        self.stop()  # The reader does not notice the end while the queues are full.
+        self.stop()  # ``_read`` does not notice a closed connection while the queues are full.
 
     def _call_in_thread(self, job: Job) -> None:
         error: BaseException | None = None

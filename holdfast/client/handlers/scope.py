@@ -60,7 +60,7 @@ class Scope:
 
 
 async def enter(stack: AsyncExitStack, manager: Any) -> Any:
-    """Enter a context manager of either kind, and return its value."""
+    """Enter a synchronous or an asynchronous context manager, and return its value."""
     if isinstance(manager, AbstractAsyncContextManager):
         return await stack.enter_async_context(manager)
     return stack.enter_context(manager)

@@ -89,7 +89,7 @@ def _are_distinct(team: Sequence[AnyHandler]) -> bool:
 
 
 def _purpose(team: Sequence[AnyHandler]) -> set[tuple[str, str]]:
-    """Return what is equal for copies of a member, which share their records on purpose."""
+    """Return the handlers' names and payload types. Members that agree in them share records on purpose."""
     return {(each.name, repr(each.payload_type)) for each in team}
 
 

@@ -37,7 +37,7 @@ def catching(react: Callable[[], object], loop: asyncio.AbstractEventLoop | None
 
 
 def sparing_lifespan(stop: Callable[[], object]) -> ExitStack:
-    """Turn one signal into a call of ``stop``. The next one ends even a lifespan that blocks its thread."""
+    """Make the first signal call ``stop``. A second signal ends even a lifespan that blocks its thread."""
 
     def react() -> None:
         undo.close()

@@ -238,7 +238,7 @@ def _plan(
 
 
 def _parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
-    """Return a function's parameters, also when its annotations name what only type checkers import."""
+    """Return a function's parameters, even if their annotations are imported only for type checkers."""
     if sys.version_info >= (3, 14):
         signature = inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
     else:

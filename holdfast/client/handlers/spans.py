@@ -36,7 +36,7 @@ class Spans:
     and the records that its handler publishes are not sampled either.
 
     Args:
-        links: calls with one record have a link as well, and begin a trace of their own.
+        links: a single record's span also begins a new trace, with a link to the publish.
     """
 
     def __init__(self, group: str, *, links: bool = False) -> None:
@@ -102,7 +102,8 @@ class Spans:
         record = job.record
         published = [context for each in job.batch if (context := each.record.trace_context()) is not None]
         parent = published[0] if published and not job.company and not self._links else None
-        # A child of the publish links to the span, if any, within which the application runs its handlers.
+        # If the publish is the parent, link to the application's current span. Otherwise link to the
+        # publishes.
         linked = [get_current_span(each) for each in published] if parent is None else [get_current_span()]
         contexts = [span.get_span_context() for span in linked]
         attributes: dict[str, str | int] = {
@@ -148,7 +149,7 @@ class _Within(AbstractContextManager[None]):
 
 
 class _Recorded(_Within):
-    """Ends a span with a call."""
+    """Makes a span current during a call, and then ends the span with the call's error, if any."""
 
     __slots__ = ()
 

@@ -57,7 +57,7 @@ _PREFETCH_IN_ORDER = 1_000
 #: A member holds this many records for each record that it handles at once.
 _PREFETCH = 2
 _MAX_PREFETCH = 100_000
-#: A member holds the records of so many seconds of a replay that has a rate.
+#: In a replay with a rate, a member prefetches enough records for this many seconds.
 _REPLAY_AHEAD = 0.3
 #: A record may wait at most this many seconds for its batch to fill.
 _MAX_WAIT = 300.0
@@ -246,13 +246,13 @@ class Handler(Generic[P, R]):
     """Wraps a function with its options. Made by ``subscriber``; can be called like the function.
 
     Attributes:
-        function: what was decorated.
-        options: how it is called.
-        signature: what it takes.
-        decode: from a record's value to the payload; raises PayloadError.
-        name: for logs.
+        function: the decorated function.
+        options: the options that were given to ``subscriber``.
+        signature: the roles of the function's parameters.
+        decode: converts a record's value to the payload, or raises PayloadError.
+        name: the function's qualified name, for logs.
         stacked_on: the handlers that the decorators below this one made of the same function.
-        for_replays: the handler of replayed records. With None, it gets none.
+        for_replays: the handler of replayed records. With None, the worker takes no replayed records.
 
     Raises:
         InvalidArgumentError: the function's parameters do not fit the options.
@@ -312,7 +312,7 @@ class Handler(Generic[P, R]):
     def _decoder(self) -> Decoder:
         if self.options.decode is not None:
             if inspect.iscoroutinefunction(self.options.decode):
-                # This is no error, because a handler written for a release may await its payload.
+                # Only warn, because a handler written for an earlier release may await its payload.
                 _log.warning(
                     "group %s: decode= is async, so the handler gets a coroutine in place of the payload. "
                     "Define the decoder without async",

@@ -14,14 +14,14 @@ from holdfast.client.model.types import Record
 
 logger = logging.getLogger(__name__)
 
-#: A member logs so many different skipped types.
+#: A member logs at most this many different skipped types.
 _MAX_LOGGED = 100
 
 _to_object = decoder_for(dict)
 
 
 class UnknownTypes:
-    """Tells a record of another type from a broken record, which must never be skipped."""
+    """Distinguishes a record of an unknown type from a malformed record, which must never be skipped."""
 
     def __init__(self, member: AnyHandler) -> None:
         self._member = member

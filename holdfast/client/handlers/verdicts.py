@@ -74,7 +74,7 @@ class Verdicts:
         options = job.options(self._options)
         verdict = classify(error, options.fatal, options.classify)
         if job.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
-            # The handler has parsed something else, so the broker must not skip the deletion.
+            # The handler accepts deletions, so prefix the error, or the broker would skip this deletion.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
         return verdict
 

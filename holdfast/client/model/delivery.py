@@ -13,7 +13,7 @@ SUBSCRIPTION_FIELD: Final = 8
 
 
 class Delivery:
-    """Holds a member and the number of one of its deliveries. It acts as the member if it is unpacked."""
+    """Holds a member and the number of one of its deliveries, and forwards other attributes to the member."""
 
     __slots__ = ("_member", "broken_at", "has_backlog", "number", "sent_us")
 

@@ -189,7 +189,7 @@ def _leaves(value: Any) -> Iterator[Any]:
 
 
 def _to_plain(value: object) -> object:
-    """Turn what msgspec does not know into plain objects."""
+    """Convert a value that msgspec cannot encode to plain Python objects."""
     kind: Any = type(value)
     if not is_pydantic(kind):
         return _convert(value)
@@ -200,7 +200,7 @@ def _to_plain(value: object) -> object:
 
 
 def _convert(value: object) -> object:
-    """Turn what msgspec does not know into something that it does."""
+    """Convert a value that msgspec cannot encode to a type that msgspec supports."""
     kind: Any = type(value)
     if is_pydantic(kind):
         return msgspec.Raw(_reading_back(kind)(value))

@@ -112,7 +112,7 @@ class GroupDefinition:
             if value is not None and isinstance(setting.unit, Seconds):
                 object.__setattr__(self, name, seconds_of(value, name))
             elif isinstance(value, Iterator):
-                object.__setattr__(self, name, tuple(value))  # The check below would use it up.
+                object.__setattr__(self, name, tuple(value))  # The check below would exhaust an iterator.
         GROUP_SETTINGS["tenant_concurrency"].check(self.tenant_concurrency)
         to_definition(self, now_us=0)
         if self.where:
@@ -348,7 +348,7 @@ def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus
     if not isinstance(definition.retry, Retry):
         raise _invalid("retry", f"must be a Retry, not {type(definition.retry).__name__}")
     if now_us is None and isinstance(definition.start, str) and is_relative(definition.start):
-        # Members pass no time, because their definition must equal the group's on every call.
+        # Members pass no ``now_us``, because their definition must equal the group's on every join.
         raise _invalid(
             "start", f"{definition.start!r} changes with every call; give it to create_group instead"
         )
@@ -356,7 +356,7 @@ def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus
 
 
 def settings_in(holder: Any) -> dict[str, Any]:
-    """Return the group settings of a definition or of a handler's options. What it lacks is None."""
+    """Return the group settings of a definition or of a handler's options; missing settings are None."""
     retry = {setting.name: getattr(holder.retry, name, None) for name, setting in RETRY_SETTINGS.items()}
     return {name: getattr(holder, name, None) for name in GROUP_SETTINGS} | retry
 
@@ -380,7 +380,7 @@ def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2
 
 
 def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
-    """Convert a definition from its wire form. What is absent is None, as is a later feature that is off."""
+    """Convert a definition from its wire form. Absent fields, and newer settings that are off, are None."""
     values: dict[str, Any] = {}
     for name, setting in GROUP_SETTINGS.items():
         content = read_field(message, setting.field)

@@ -23,7 +23,7 @@ HeadersInput: TypeAlias = Mapping[str, HeaderValue] | Sequence[tuple[str, Header
 #: Brokers allow a consumer at most this many records in flight.
 MAX_IN_FLIGHT = 10_000_000
 
-#: The largest numbers of their kinds on the wire.
+#: The largest values of protobuf's uint32 and int64.
 U32, I64 = (1 << 32) - 1, (1 << 63) - 1
 
 _MAX_IDEMPOTENCY_KEY = 256
@@ -152,7 +152,7 @@ def _utf8(text: str, field: str) -> bytes:
 
 
 def to_condition(where: str | Condition) -> Condition:
-    """Return a caller's condition, and log a warning for each comparison that cannot be meant."""
+    """Return a caller's condition, and log a warning for each comparison that is probably a mistake."""
     condition = where if isinstance(where, Condition) else Condition(where)
     for warning in condition.warnings:
         logger.warning("%s", warning)

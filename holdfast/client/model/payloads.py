@@ -37,7 +37,7 @@ Decoder: TypeAlias = Callable[[bytes], Any]
 _TOLD = 180
 #: The message lists at most this many of pydantic's errors.
 _TOLD_ERRORS = 3
-#: A type of only these parts declares no number, so it has no reason to refuse NaN.
+#: A type built only from these has no typed number field, so its decoder may accept NaN.
 _UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
 
 
@@ -62,7 +62,7 @@ def decoder_for(kind: Any) -> Callable[[bytes], Any]:
 
 
 def chosen_decoder(payload: Any, decode: Callable[[bytes], Any] | None) -> Decoder | None:
-    """Return the decoder for a reader's arguments, or None without both. As in handlers, ``decode`` wins."""
+    """Return the decoder for ``decode``, or else for ``payload``, or None if neither is given."""
     if decode is None:
         return None if payload is None else decoder_for(payload)
     if not callable(decode) or inspect.iscoroutinefunction(decode):
@@ -143,7 +143,7 @@ def _is_untyped(kind: Any) -> bool:
 
 
 def _with_python_json(decode: Decoder, kind: Any) -> Decoder:
-    """Extend a decoder to what conditions read and msgspec refuses, such as NaN."""
+    """Make a decoder also accept the JSON that filters accept and msgspec refuses, such as NaN."""
 
     def decoded(value: bytes) -> Any:
         try:

@@ -66,7 +66,7 @@ def to_us(time: Time, field: str = "timestamp") -> int:
 
 
 def duration_us(duration: Duration, field: str) -> int:
-    """Convert a duration to microseconds. What does not fit 64 bits becomes the largest number.
+    """Convert a duration to microseconds. The result is clamped to 64 bits.
 
     Raises:
         InvalidArgumentError: the value is not a duration, or is not finite.

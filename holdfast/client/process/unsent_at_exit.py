@@ -18,7 +18,7 @@ LAST_SECONDS = 5.0
 
 
 class Publisher(Protocol):
-    """Holds records of one event loop."""
+    """Describes a producer that holds unsent records and belongs to one event loop."""
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:

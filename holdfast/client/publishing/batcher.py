@@ -52,9 +52,9 @@ _WELL_FILLED = 64 << 10
 
 _hash_key = xxhash.xxh64_intdigest
 
-#: Returns the entries of a column in certain rows.
+#: Picks the entries at certain indexes from a list of values, keys or times.
 _Pick = Callable[[Sequence[Any]], Sequence[Any]]
-#: Records of one call and one partition: their rows, their picker, their values, and the values' bytes.
+#: Holds one call's records for one partition: their indexes, a ``_Pick`` of those, their values and size.
 _Piece = tuple[list[int], _Pick, Sequence[bytes], int]
 
 
@@ -487,7 +487,7 @@ def _spread(keys: Sequence[bytes], partitions: int, keyless: int) -> dict[int, l
 
 
 def _piece(values: Sequence[bytes], rows: list[int]) -> _Piece:
-    """Pick the values in these rows, with one statement for all."""
+    """Pick the values at these indexes with a single ``itemgetter`` call, and return them as a piece."""
     # For a single index, itemgetter would return the entry itself and not a sequence.
     pick: _Pick = itemgetter(*rows) if len(rows) > 1 else itemgetter(slice(rows[0], rows[0] + 1))
     picked = pick(values)

@@ -299,7 +299,7 @@ class PartitionQueue:
     def __init__(self, topic: TopicQueue, number: int) -> None:
         self.topic = topic
         self.number = number
-        #: The number as a field of a serialised PartitionBatch.
+        #: The partition number, already encoded as a protobuf field of PartitionBatch.
         self.field = b"\x08" + varint(number) if number > 0 else b""
         self.open: PublishBatch | None = None
         self.waiting: deque[PublishBatch] = deque()

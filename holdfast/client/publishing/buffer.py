@@ -44,7 +44,7 @@ class Buffer:
             )
 
     def borrow(self, lender: Buffer, moved: int) -> None:
-        """Leave the bytes that came from another buffer charged to it, as far as they do not fit here."""
+        """Keep charging ``lender`` for the bytes moved from it that exceed this buffer's capacity."""
         excess = min(moved, max(0, self.used - self.capacity))
         self._lender = lender
         self.borrowed += excess

@@ -1,4 +1,4 @@
-"""Holds what a client's two kinds of producers share: topic metadata, and a lane for each priority."""
+"""Holds the topic metadata and the lanes (one per priority) that all producers of a client share."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from holdfast.errors import OverloadedError
 #: because each refusal also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
-#: A longer hint counts as a refusal for callers that chose to fail at once: their quota is overdrawn.
+#: A longer requested pause means an exceeded quota, and counts as a refusal with ``when_refused="fail"``.
 _LONG_HINT_MS = 1_000
 #: An event loop's timer may fire this many seconds early.
 _EARLY = 0.002
@@ -60,7 +60,7 @@ class Pauses:
         return wait
 
     def prolong(self, error: OverloadedError, seconds: float) -> None:
-        """Make the pause after a refusal last at least so many seconds from now."""
+        """Make the pause after a refusal last at least ``seconds`` from now."""
         topic = scope(error)
         self._pause(topic, seconds)
         self._refusals[topic] = (self._until[topic], error)

@@ -541,7 +541,7 @@ class Producer:
             return 0.0
         wait = max(wait, backoff.delay())
         if self._fails_at_once:
-            # Records that were accepted before the stream continues would wait instead of failing.
+            # Refuse new records for the whole wait; otherwise they would be queued instead of failing.
             self._pauses.prolong(error, wait)
         return wait
 

@@ -255,7 +255,7 @@ class Settlement:
                         self._give_up(batch, DeadlineExceededError(text + reason))
 
     def close_older(self, now: float, age: float) -> None:
-        """Close batches that are older than ``age`` seconds, so that deadlines stay those of their records.
+        """Close batches older than ``age`` seconds, so that new records do not inherit early deadlines.
 
         The batches of a topic with many busy partitions stay open for longer. Otherwise the client would
         close small batches faster than the brokers can store them, and fall further and further behind.
@@ -295,7 +295,8 @@ class Settlement:
     def rest(self) -> None:
         """Mark all topics as idle, once every batch is settled.
 
-        Batches that fail without a stream leave their topic armed, so its next record would wake no task.
+        A topic whose batches failed without a stream still has ``armed`` set, so a new record would wake no
+        task.
         """
         for topic in self.topics.values():
             topic.pending.clear()

@@ -70,7 +70,7 @@ class PublishSpans:
         self._outside = 0
 
     def begin(self, topic: str, records: int = 1) -> Headers | None:
-        """Begin the span of a publish if it is traced; gives the headers that its records carry."""
+        """Begin the span of a publish if it is traced, and return the headers for its records."""
         if self._tracer is None:
             return self._inject()
         context = self._current()
@@ -147,7 +147,7 @@ class TransactionSpans:
         self._begun: dict[int, Span] = {}
 
     def begin(self, topic: str, number: int) -> Headers | None:
-        """Begin the span of the record with this number if it is traced; gives the record's headers.
+        """Begin the span of the record with this number if it is traced, and return its headers.
 
         Delayed records have negative numbers, because they get no place when the transaction commits.
         """

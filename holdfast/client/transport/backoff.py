@@ -43,7 +43,7 @@ class Backoff:
         self._answered()
 
     def after(self, error: HoldfastError) -> float:
-        """Return the delay after an error. The first loss of a broker waits only for the budget."""
+        """Return the delay after an error. A first ``UnavailableError`` waits only for the retry budget."""
         if isinstance(error, UnavailableError) and self._next == self._first:
             self._next = self._first * 2
             return self._budget()

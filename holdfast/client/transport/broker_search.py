@@ -75,7 +75,7 @@ class BrokerSearch:
 
     @property
     def over(self) -> bool:
-        """Tell whether a further caller needs a search of its own."""
+        """Tell whether the search has ended, so that a new caller must start another."""
         return self._outcome.done()
 
     def ask(self, endpoints: Iterable[Endpoint]) -> None:
@@ -143,7 +143,7 @@ class BrokerSearch:
             else:
                 if self._belongs(endpoint, status):
                     self._answered(endpoint, status)
-                    # The term that the broker is in may yet get its leader.
+                    # If the broker's term has no leader yet, wait for an election in that term too.
                     known = status.term if status.leader_id else max(0, status.term - 1)
                     request = GetStatusRequest(after_term=known, wait_ms=round(_WAIT_SECONDS * 1000))
                 else:

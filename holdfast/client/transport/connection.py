@@ -55,7 +55,7 @@ logger = logging.getLogger(__name__)
 _TRY_SECONDS = 4.0
 #: No retry begins with less time left, because its timeout would hide the real error.
 _LEAST_TRY_SECONDS = 0.1
-#: How long a follower is looked for, to take the place of a leader whose calls fail.
+#: If calls to the leader fail, the client searches this long for a follower to forward them.
 _FOLLOWER_SECONDS = 1.0
 #: While writes go through a follower, the client looks for the leader at most once in this time.
 _LEADER_SEARCH_SECONDS = 5.0
@@ -68,7 +68,7 @@ _FAREWELL_SECONDS = 5.0
 _LEAVING_AT_ONCE = 4
 #: A discovered address of another cluster is asked again after this time: its broker may have been replaced.
 _FOREIGN_SECONDS = 30.0
-#: A new client waits so long to hear whether a standby that its broker cannot reach was promoted.
+#: A new client waits this long to learn whether a standby that its broker cannot reach was promoted.
 _PROMOTION_SECONDS = 0.5
 #: Calls with these prefixes are retried in a new history. Other calls may name offsets, or remove data.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
@@ -121,11 +121,12 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        #: The last search for the leader (None), and for a follower instead of a leader that fails.
+        #: The latest searches. The key is None for the leader, or the failing leader that a follower
+        #: replaces.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         self.near = NearBroker(options.zone, lambda: self.endpoints, self._accept)
-        #: The broker that the last subscription was opened at, until one of them ends.
+        #: The broker of the newest subscription. This is cleared when any subscription's stream ends.
         self.subscribed_at: Endpoint | None = None
         self.leaving = Throttle(_LEAVING_AT_ONCE)
         self._preferred: Endpoint | None = None
@@ -496,7 +497,7 @@ class Connection:
         return bool(status.leader_id) and status.term >= self._term
 
     def _is_nearest_to_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
-        """Tell whether this broker leads, or follows a leader that is not to be looked for."""
+        """Tell whether this broker leads, or follows a leader that the client must not connect to."""
         if status.role == cluster_pb2.ROLE_LEADER:
             return status.term >= self._term
         hidden = not self._options.discover or status.leader_address in self._foreign
@@ -609,7 +610,7 @@ class Connection:
         """
         deadline, changes = _loop_time() + timeout, self.history.changes
         status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
-        # After a change the caller has to decide again whether its request still holds.
+        # If the history has changed, the caller must check again whether its request is still valid.
         if not self.belongs(endpoint, status) or not endpoint.verified or changes != self.history.changes:
             raise endpoint.foreign()
         return max(deadline - _loop_time(), 0.001)
@@ -639,7 +640,7 @@ class Connection:
             self._history_watch.check([self._endpoints[address] for address in self._seeds], standbys)
 
     def _reject(self, endpoint: Endpoint) -> None:
-        """Drop a discovered broker of another history; for a given one or a standby, check for a new one."""
+        """Drop a broker of another history; if it is a seed or a standby, check for a restore instead."""
         endpoint.verified = False
         if self._closed or endpoint not in self._breakers:
             return

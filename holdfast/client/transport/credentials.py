@@ -49,7 +49,7 @@ class Credentials:
         self.accepted = False
         #: The version that brokers have refused as expired, and when they first did.
         self._expired: tuple[int, float] | None = None
-        #: Why the files cannot be used as they are now, and whether the log says so.
+        #: The last error in reading the files, and whether that error has been logged.
         self._complaint, self._complained = "", False
         self._stamps = self._look()
         self._contents = Contents(None, None, None, None)
@@ -89,7 +89,7 @@ class Credentials:
         if not self.accepted or file is None or self._read_pipe:
             return False
         if self._expired is None or self._expired[0] != self.version:
-            # Brokers of all releases use this word, and have no field for it.
+            # No error field marks an expiry, but brokers of all releases use this word in the message.
             if "expired" not in refusal:
                 return False
             self._expired = self.version, now

@@ -83,7 +83,7 @@ class Endpoint:
     """Makes calls to one broker's client address.
 
     Args:
-        history: is named in each call.
+        history: the cluster history whose id is sent with each call.
         on_other_history: called when the broker refuses a call because it has another history.
     """
 

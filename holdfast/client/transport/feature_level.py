@@ -23,7 +23,7 @@ _PAUSE_S = 0.1
 async def check_filter_level(
     connection: Connection, definition: bus_pb2.GroupDefinition, timeout: Duration | None
 ) -> None:
-    """Check that every broker knows what a group's definition uses."""
+    """Check that the cluster's feature level supports the settings in a group's definition."""
     cuts = [CUTS._replace(field="start")] if definition.start.HasField("cut") else []
     await check_level(connection, [*_features(GROUP_SETTINGS.values(), definition), *cuts], timeout)
 
@@ -31,7 +31,7 @@ async def check_filter_level(
 async def check_topic_level(
     connection: Connection, limits: topics_pb2.TopicLimits, timeout: Duration | None
 ) -> None:
-    """Check that every broker knows what a topic's limits use."""
+    """Check that the cluster's feature level supports a topic's limits."""
     await check_level(connection, _features(TOPIC_LIMITS, limits), timeout)
 
 
@@ -65,7 +65,7 @@ async def level_of(connection: Connection, timeout: Duration | None, needed: int
 
 
 def _features(settings: Iterable[Setting], message: object) -> list[Feature]:
-    """Return the features that a message uses. Those that are older than filters are left to the brokers."""
+    """Return the features that a message uses, except those older than filters, which brokers check."""
     return [
         each.feature._replace(field=each.name)
         for each in settings

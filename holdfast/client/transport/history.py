@@ -60,7 +60,7 @@ class KnownHistory:
         self.learn(status)
 
     def error(self, consequence: str) -> HistoryChangedError:
-        """Make the error for something that holds offsets of an earlier history."""
+        """Build the error for a call or a reader whose offsets belong to an earlier history."""
         return HistoryChangedError(
             "the cluster was restored, recovered or replaced, and its offsets mean other records now: "
             + consequence
