@@ -80,7 +80,7 @@ class RecordTooLargeError(InvalidArgumentError):
 class SchemaError(InvalidArgumentError):
     """A value violates its topic's schema; ``path`` and ``rule`` say where and how."""
 
-    # It keeps its parent's reason, because released clients retry an unknown reason until their deadline.
+    # The class keeps its parent's reason, because released clients retry an unknown reason until a timeout.
 
     @property
     def path(self) -> str:

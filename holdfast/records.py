@@ -436,7 +436,7 @@ def _open(data: bytes) -> OpenBatch | records_pb2.RecordBatch:
 
 
 def _check_envelope(batch: records_pb2.RecordBatch, length: int) -> None:
-    """Refuse bytes around the four fields: no CRC covers them."""
+    """Refuse any bytes beyond the envelope's four fields, because no CRC covers them."""
     size = len(batch.records)
     expected = 1 + _varint(batch.count) + 1 + _varint(size) + size
     expected += 1 + _varint(batch.compression) if batch.compression else 0
@@ -511,7 +511,7 @@ def _check_columns(records: records_pb2.Records, count: int, column: ValueColumn
 
 
 def _check_headers(records: records_pb2.Records, count: int, max_headers: int, max_header_bytes: int) -> None:
-    # An entry this small exceeds no limit whatever it holds; most are.
+    # A record whose encoded headers are this small cannot exceed any limit. Most records qualify.
     unsuspicious = min(max_header_bytes, max_headers * _MIN_HEADER_ENCODED, _MAX_HEADER_NAME_BYTES)
     bodies = HeaderColumn(records, count).bodies
     if max(map(len, bodies)) > unsuspicious:
@@ -542,7 +542,7 @@ def _headers_size(entry: records_pb2.RecordHeaders) -> int:
 
 
 def _own_size(entry: records_pb2.RecordHeaders) -> int:
-    """Return the bytes of Holdfast's own headers, as far as they do not count against a limit."""
+    """Return the bytes of Holdfast's own headers that are exempt from limits, up to ``MAX_OWN_BYTES``."""
     own = [
         len(header.name.encode()) + len(header.value)
         for header in entry.headers

@@ -20,7 +20,7 @@ _VALUE = 0x0A
 #: values faster, despite its copies.
 _HOP_BYTES = 4096
 
-#: A varint of 64 bits takes at most so many bytes.
+#: A varint of 64 bits takes at most this many bytes.
 _LONGEST_VARINT = 10
 
 

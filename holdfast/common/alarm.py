@@ -21,7 +21,7 @@ class Alarm:
         self._at = 0.0  # The time is kept here, because uvloop's handle for a past time does not report it.
 
     def ring_by(self, at: float) -> None:
-        """Call back by this time of the loop."""
+        """Schedule the callback for ``at`` on the event loop's clock, unless an earlier timer is set."""
         if self._timer is not None:
             if self._at <= at:
                 return

@@ -35,7 +35,7 @@ def flush_file(descriptor: int) -> None:
 
 
 def flush_data(descriptor: int) -> None:
-    """Write a file's data to the disk, without its times where the system can leave them out.
+    """Write a file's data to the disk, and skip its timestamps if the system allows that.
 
     Raises:
         OSError: the disk failed.

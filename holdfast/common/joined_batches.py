@@ -12,12 +12,12 @@ from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.v1 import batch_views_pb2, records_pb2
 
-#: Larger batches spread their fixed cost over enough records or bytes already.
+#: Only batches up to these limits are joined. In larger ones, the cost per batch hardly matters.
 SMALL_BYTES, SMALL_RECORDS = 4_096, 16
 
 #: A small batch begins with its count (2 bytes) and its checksum (5 bytes), unless it is compressed.
 _CHECKSUM_AT, _CHECKSUM_TAG, _RECORDS_AT = 2, 0x1D, 7
-#: By the length of such a batch: the tag and the length of its records, which fill the rest.
+#: Maps a small batch's total length to the protobuf tag and length that must precede its records.
 _RECORDS_HEADS = {
     _RECORDS_AT + 1 + len(varint(size)) + size: b"\x22" + varint(size) for size in range(SMALL_BYTES)
 }

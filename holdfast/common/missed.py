@@ -1,4 +1,4 @@
-"""Words the loss of a group's records in the same way for workers, commands and the console."""
+"""Describes the loss of a group's records in the same way for workers, commands and the console."""
 
 from __future__ import annotations
 

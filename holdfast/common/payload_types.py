@@ -58,7 +58,7 @@ def bare_type(kind: Any) -> Any:
 
 
 def without_alias(kind: Any) -> Any:
-    """Resolve the aliases of a type and of a union's members, because msgspec does not know the backport."""
+    """Resolve the aliases of a type and of a union's members; msgspec rejects typing_extensions' aliases."""
     if _is_alias(kind):
         return without_alias(kind.__value__)
     if get_origin(kind) in (Union, UnionType) and any(map(_is_alias, get_args(kind))):
@@ -67,7 +67,7 @@ def without_alias(kind: Any) -> Any:
 
 
 def separate_members(kind: Any) -> list[Any]:
-    """Return the members of a union that msgspec takes only one by one, or else an empty list.
+    """Return a union's members if msgspec cannot decode the union itself, or else an empty list.
 
     msgspec tells structs apart by their tags, but not dataclasses or typed dictionaries.
     """
@@ -140,7 +140,7 @@ def is_users_serializer(serializer: Any) -> bool:
 
 
 def core_fields(schema: Any, owner: Any = None) -> Iterator[tuple[Any, str, Any]]:
-    """Yield each field in a core schema of pydantic, after the schema of its class and its name."""
+    """Yield (class schema, field name, field schema) for each field in a core schema of pydantic."""
     if isinstance(schema, list | tuple):
         for each in schema:
             yield from core_fields(each, owner)

@@ -1,4 +1,4 @@
-"""Decides whom a redriven copy is for. Groups, named replays, routes, tables and compaction all ask here.
+"""Decides which readers get a redriven copy, for groups, named replays, routes, tables and compaction.
 
 A redrive appends a copy of a dead letter, and addresses it to the group in which the record failed. For
 every other reader the original stands for the event, so that reader skips the copy. Compaction ignores the
@@ -43,7 +43,7 @@ def is_for(
     group = addressee(topic, headers)
     if group is None:
         return True
-    # Release 0.4 compacted a key in favour of its copy, so an old copy may be all that is left of the key.
+    # Release 0.4 let a copy compact its original away, so an old copy may be the key's only record.
     if compacted and REDRIVE_KEEPS_KEY not in dict(headers):
         return True
     return group == reader and not rereads
@@ -84,7 +84,7 @@ def may_have_copies(batch: DecodedBatch) -> bool:
 
 
 def superseding_keys(topic: str, batch: DecodedBatch) -> list[bytes]:
-    """Return a batch's keys as compaction counts them: a copy with an addressee has none."""
+    """Return a batch's keys for compaction, with an empty key for each copy that is addressed to a group."""
     if not may_have_copies(batch):
         return batch.keys
     return [
@@ -96,7 +96,7 @@ def superseding_keys(topic: str, batch: DecodedBatch) -> list[bytes]:
 def is_repeated_as_letter(
     topic: str, headers: Headers, named: Container[str], reads: Callable[[str], bool]
 ) -> bool:
-    """Tell whether a record is a dead letter that only a pattern brings to a reader of its original.
+    """Tell whether a reader gets a dead letter only through a pattern, and also reads its source topic.
 
     Args:
         named: the topics that the reader names.
@@ -107,7 +107,7 @@ def is_repeated_as_letter(
 
 
 def imported_into(topic: str, source: str, headers: Headers) -> tuple[tuple[str, bytes], ...]:
-    """Return the headers with which an exported copy stays a copy under another name of its topic."""
+    """Return an imported record's headers, with the redrive's target changed from ``source`` to ``topic``."""
     old, new = (REDRIVE_TARGET, source.encode()), (REDRIVE_TARGET, topic.encode())
     return tuple([new if pair == old else pair for pair in headers])
 

@@ -1,4 +1,4 @@
-"""Bounds the work that conditions do before their event loop serves others.
+"""Bounds the work of evaluating conditions before the event loop may run other tasks.
 
 Work is counted, not timed, so a simulation repeats exactly. One unit takes roughly 0.2 microseconds.
 The budget decides only when a result is ready, and never what the result is.
@@ -24,9 +24,9 @@ _T = TypeVar("_T")
 TURN_WORK = 15_000
 #: With a large value, each character of an expression costs one more unit for this many bytes.
 _BYTES_PER_WORK = 16 << 10
-#: The work of raising an error and of wording its message.
+#: The cost of raising an error and formatting its message.
 _ERROR_WORK = 30
-#: A decoded value that took more work has so many objects that it is not kept for other expressions.
+#: If an evaluation costs more than this, its decoded JSON is too large to keep for other expressions.
 _MAX_KEPT_WORK = 10 * TURN_WORK
 
 
@@ -119,7 +119,7 @@ class Evaluator:
         return True
 
     def spend(self, work: int) -> None:
-        """Count other work on the same record. It ends the turn at most, and causes no rest."""
+        """Count other work on the same record, capped at one turn so that it makes the pacer add no pause."""
         self._budget.spend(min(work, TURN_WORK))
 
     def evaluate(self, expression: Expression[_T], subject: Subject) -> _T:

@@ -15,7 +15,7 @@ from holdfast.conditions.values import EvaluationError
 
 _T = TypeVar("_T")
 
-#: After a turn that overdraws the budget by more than this, the loop rests for about twice the excess work.
+#: If a turn exceeds the budget by more than this, the next turn waits for about twice the excess work.
 _FREE_OVERDRAFT, _REST_PER_WORK_S = 2 * TURN_WORK, 0.5e-6
 _MAX_REST_S = 0.25
 
@@ -30,7 +30,7 @@ class PlacedRecord(RecordLike, Protocol):
 
 
 class Pacer(Budget):
-    """Refills itself after the event loop has served others, and then wakes one task that waits."""
+    """Refills the budget after the event loop has run other tasks, and then wakes one waiting task."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -80,7 +80,7 @@ class Pacer(Budget):
     async def test(self, condition: Condition, subject: Subject) -> bool:
         """Do what ``Condition.test`` does, in as many turns as that takes."""
         evaluator = self._spare
-        if self.left > 0:  # Most records take this short way.
+        if self.left > 0:  # Most records take this fast path.
             try:
                 return evaluator.evaluate(condition, subject)
             except UnfinishedError:
@@ -103,8 +103,8 @@ class Pacer(Budget):
             asyncio.get_running_loop().call_soon(self._end_turn)
 
     def _end_turn(self) -> None:
-        # Decoding a large value cannot be interrupted. A call needs several passes of the loop, and without
-        # a rest it would wait for one such value in each pass.
+        # Decoding a large value cannot be interrupted. Without a pause here, another request, which needs
+        # several passes of the event loop, would wait for one such value in each pass.
         loop, excess = asyncio.get_running_loop(), -self.left - _FREE_OVERDRAFT
         if excess > 0:
             loop.call_later(min(excess * _REST_PER_WORK_S, _MAX_REST_S), self._begin_turn)

@@ -71,7 +71,7 @@ class Setting(NamedTuple):
         return self.feature.level if self.feature else 1
 
     def parse(self, given: object) -> Any:
-        """Return the value of what a person wrote: text, a number, or a list of texts.
+        """Parse a value that a user wrote as text, a number, or a list of texts.
 
         Raises:
             ValueError: it is malformed or out of bounds. The caller adds the place to the message.
@@ -86,7 +86,7 @@ class Setting(NamedTuple):
         return value
 
     def surprise(self, given: object) -> str:
-        """Return a warning if a person wrote an amount of zero that means something else, or else ""."""
+        """Return a warning if a user wrote a size or duration of 0 and 0 has a special meaning, else ""."""
         if not (self.zero and self.unit.is_amount) or self._is_zero_word(given) or self.parse(given):
             return ""
         return f"{given} means that {self.zero}; if you want that, write '{self.zero_word}'"

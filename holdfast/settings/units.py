@@ -26,7 +26,7 @@ class Unit:
     is_list = False
     #: The value is a name, so "None" differs from "none".
     is_name = False
-    #: The value is a duration or a size, so people take zero literally.
+    #: The value is a duration or a size, so users do not expect 0 to have a special meaning.
     is_amount = False
 
     def read(self, given: object) -> Any:
@@ -154,7 +154,7 @@ class Milliseconds(Count):
 
 
 class Age(Milliseconds):
-    """Converts a duration for which the text "0s" means "at once", although the number 0 does not."""
+    """Converts a duration. The text "0s" becomes 1 ms ("at once"), because 0 has a special meaning."""
 
     def parse(self, text: str) -> Any:
         return max(1, super().parse(text))

@@ -31,10 +31,10 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: An audit record's limit is well below the log's. Longer details are left out, except those of grants.
+#: An audit record's size limit, well below the log's. Longer details are left out, or refused for grants.
 _MAX_BYTES = 32 << 10
 _NOTE_S = 5.0
-#: The number of log entries that are searched for the last time stamp; a new leader searches as many.
+#: This many log entries are searched for the last timestamp.
 _STAMP_SEARCH = 32
 #: Fields that are secrets or payload.
 _LEFT_OUT = frozenset(("secret_hash", "key"))
@@ -48,7 +48,7 @@ class AuditEvent:
         action: such as `create topic`.
         target: the changed object, such as `topic:orders`.
         details: a request, or facts in plain types.
-        whole: refuse what is too long for a record, instead of leaving out details.
+        whole: refuse the change if its record is too long, instead of leaving out the details.
         caller: the caller that asked for the change. The default is the current caller.
     """
 
@@ -83,7 +83,7 @@ class Trail:
 
 
 class Auditor:
-    """Proposes changes with a record of who asked for them; without a trail, the changes alone."""
+    """Proposes each change with an audit record of its caller, or without one if auditing is off."""
 
     def __init__(self, bridge: EngineBridge, trail: Trail | None = None) -> None:
         self._bridge = bridge
@@ -116,7 +116,7 @@ class Auditor:
 
     @asynccontextmanager
     async def recording(self, event: AuditEvent) -> AsyncIterator[None]:
-        """Record the start and the outcome of a change that is no operation of the log, such as of members.
+        """Audit the start and the outcome of a change outside the state machine, such as adding brokers.
 
         The first record is committed before the change begins, so it also survives a crash of this broker.
         """
@@ -132,7 +132,7 @@ class Auditor:
         await self.note(event)
 
     async def note(self, event: AuditEvent) -> None:
-        """Write a record by itself; if the cluster does not take it, write it to this broker's log."""
+        """Store an audit record without an operation. If that fails, log a warning instead."""
         trail = self._writable
         if trail is None:
             return
@@ -154,7 +154,7 @@ class Auditor:
 
 
 def append_offline(w: Writer, event: AuditEvent, node_id: str, now_us: int) -> None:
-    """Append an audit record to the log of a stopped cluster of one; do nothing if it keeps no trail.
+    """Append an audit record to the log of a stopped one-broker cluster, if it has an audit topic.
 
     The record enters the audit topic when the broker starts.
     """

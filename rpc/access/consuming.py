@@ -72,7 +72,7 @@ def to_consume(
     row = groups.read(reader, group)
     about = None if row is None else stored(row)
     if about is not None and about.HasField("definition") and not about.implicit:
-        # Earlier releases accepted such a definition without `auth.required`.
+        # Earlier releases let a group send dead letters to the audit topic if `auth.required` was off.
         if about.definition.dead_letter_topic == WRITE_TRAIL.name:
             needs.append(WRITE_TRAIL)
         return needs + _to_read(about.definition)
@@ -100,8 +100,8 @@ def to_define(policy: Policy, group: str, definition: Definition) -> Iterator[Ne
 
 
 def _to_read(definition: bus_pb2.GroupDefinition) -> list[Need]:
-    # A grant that fits a pattern as if it were a name fits all names that the pattern does: only `*` in the
-    # grant can stand for the pattern's own `*` and `?`.
+    # Patterns are checked like names. Only a grant's `*` can match a pattern's `*` or `?`, so a grant that
+    # matches the pattern's text covers every topic that the pattern matches.
     return [Need("consume", "topic", name) for name in (*definition.topics, *definition.patterns)]
 
 

@@ -85,7 +85,7 @@ class Policy:
     ) -> None:
         #: Whether grants are checked. Writing to the audit trail is refused in any case.
         self.required = auth.required or auth.trial
-        #: Whether a missing grant refuses the call. In a trial it is only logged.
+        #: Whether a missing grant refuses the call. With ``auth.trial`` alone, it is only logged.
         self.refuses = auth.required
         self._store = store
         self._bridge = bridge
@@ -135,7 +135,7 @@ class Policy:
 
     def may(self, need: Need) -> bool:
         """Tell whether the caller may do something, by what this node knows now."""
-        # Lists ask without an action, and a trial hides nothing from them.
+        # Listing calls pass no action, and ``auth.trial`` hides nothing from their results.
         if not (self.refuses if need.action is None else self.required):
             return need != WRITE_TRAIL
         return self.allows(CALLER.get().identity, need)
@@ -148,7 +148,7 @@ class Policy:
         return allowed and topic != AUDIT_TOPIC
 
     def shows(self, need: Need) -> bool:
-        """Tell whether an answer may include a part that needs a grant. A trial logs it, and shows it."""
+        """Tell whether an answer may include a part that needs a grant; ``auth.trial`` only logs a lack."""
         if self.may(need):
             return True
         return not self.refuses and self.refuse(need) is None
@@ -178,9 +178,10 @@ class Policy:
         return None if is_served else error
 
     async def may_only_repeat(self, needs: Collection[Need], to_see: Need) -> bool:
-        """Demand what a set-up call needs, or return True if the caller may only see what the call sets.
+        """Require ``needs``, or return True if the caller lacks them but has the permission ``to_see``.
 
-        After True, the service answers a call that changes nothing, and must ``demand`` for any other.
+        After True, the service may answer only if the call changes nothing. Otherwise it must call
+        ``demand``.
         """
         if self.required and await self._missing(needs) and self.allows(CALLER.get().identity, to_see):
             return True
@@ -188,7 +189,7 @@ class Policy:
         return False
 
     async def _missing(self, needs: Collection[Need]) -> list[Need]:
-        """Return what the caller lacks. A grant that was given through another broker counts at once."""
+        """Return the permissions that the caller lacks, also counting grants just given at other brokers."""
         identity = CALLER.get().identity
         if all(self.allows(identity, need) for need in needs):
             return []
@@ -202,7 +203,7 @@ class Policy:
 
         Raises:
             PermissionDeniedError, UnauthenticatedError: a grant is missing, and the error names it.
-            HoldfastError: no leader says whether a newer grant allows it.
+            HoldfastError: no leader could confirm that this node's grants are up to date.
         """
         needs = tuple(needs)
         if WRITE_TRAIL in needs and (error := self.refuse(WRITE_TRAIL)):

@@ -116,7 +116,7 @@ class EngineBridge:
         self.on_propose: Callable[[asyncio.Future[Completed]], None] | None = None
         #: Runs the reads of ``read_repaired``. A node sets this to its cache of the archive.
         self.fetching: Fetching = _read_once
-        #: Has the tasks that are ready to run share a log entry. Only an engine with a thread needs this.
+        #: Makes the proposals of all ready tasks share a log entry. Only a threaded engine needs this.
         self.gather: Callable[[], None] = lambda: None
         self._ticket = itertools.count()
         self._watches = Watches()
@@ -133,7 +133,7 @@ class EngineBridge:
     # -- calls -------------------------------------------------------------
 
     def stamp_us(self) -> int:
-        """Return the time along the log, on which the ages of records are measured; from any thread."""
+        """Return the log clock's time, by which the ages of records are measured; from any thread."""
         return self._clock.wall_us() if self._engine is None else self._engine.stamp_us()
 
     def last_stamp_us(self) -> int:
@@ -431,7 +431,7 @@ class EngineBridge:
             try:
                 listener(progress)
             except Exception as error:  # noqa: BLE001  (reported to the event loop)
-                # A listener that missed the end of a term would go on serving as if this node led.
+                # Go on to the other listeners: one that missed the end of a term would act as the leader.
                 self.loop.call_exception_handler({"message": "a listener failed", "exception": error})
 
     def _release_visible(self) -> None:

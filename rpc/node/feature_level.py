@@ -61,7 +61,7 @@ class FeatureLevel:
             raise
 
     async def require(self, message: Message) -> None:
-        """Return when the cluster knows all of an operation, or of a part of one such as a group definition.
+        """Wait until the feature level supports every field of an operation, or of a part of one.
 
         Raises:
             FailedPreconditionError: the cluster follows the rules of an older release.
@@ -75,7 +75,7 @@ class FeatureLevel:
                 raise before.refusal(present)
 
     async def wait(self, level: int = LATEST) -> None:
-        """Return when a level is reached, or will not be soon: a new cluster rises once all have started.
+        """Wait briefly for a feature level, which a new cluster reaches once all its brokers have started.
 
         Raises:
             HoldfastError: no leader has confirmed that it is not reached.

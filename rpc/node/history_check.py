@@ -1,4 +1,4 @@
-"""Refuses the calls of clients that mean another history than this broker's, and all calls after a fence.
+"""Refuses calls that name another history than this broker's, and all calls if the broker is fenced.
 
 gRPC reconnects without telling its caller, so a status call proves nothing about the broker that gets the
 next call. Therefore clients name their history in the metadata of each call.
@@ -24,7 +24,7 @@ from holdfast.rpc.node.status import abort, end_call
 if TYPE_CHECKING:
     Method = grpc.RpcMethodHandler[Any, Any]
     Handler = grpc.GenericRpcHandler[Any, Any]
-else:  # They have type parameters only for mypy.
+else:  # These classes are generic only in the type stubs.
     Method, Handler = grpc.RpcMethodHandler, grpc.GenericRpcHandler
 
 #: This call tells a client the broker's history.
@@ -50,7 +50,7 @@ def check_history(named: str, own: bytes) -> None:
 
 
 class HistoryCheck(Handler):
-    """Serves the methods of one service behind the check. Calls that name no history pass.
+    """Checks the history of each call to one service. Calls that name no history pass.
 
     A standby changes its history when it follows a promoted one. Its open calls end then, because they may
     hold offsets of the former history.
@@ -119,7 +119,7 @@ class HistoryCheck(Handler):
                     check_history(str(value), progress.history)
                 except (HistoryChangedError, UnavailableError) as error:
                     await abort(context, error)
-        # A leader's unary calls end before it could be a standby, so they are spared this work.
+        # A leader's unary calls need no tracking, because they end before it could become a standby.
         if lasts or progress.role is not Role.LEADER:
             task = asyncio.current_task()
             assert task is not None

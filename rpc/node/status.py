@@ -1,4 +1,4 @@
-"""Holdfast errors on the wire: gRPC codes with ``google.rpc`` details.
+"""Converts Holdfast errors to gRPC status codes with ``google.rpc`` details.
 
 Every failed call carries an ErrorInfo of domain "holdfast" with the stable
 reason and its facts; RetryInfo when the same call may be tried again; and
@@ -89,7 +89,7 @@ def for_caller(error: Exception) -> HoldfastError:
 
 
 def let_go(error: BaseException) -> None:
-    """Forget where the error was raised: its frames hold the request, and often the error itself."""
+    """Drop an error's traceback, whose frames hold the request, and often the error itself."""
     linked: BaseException | None = error
     while linked is not None and linked.__traceback__ is not None:
         trace, linked.__traceback__ = linked.__traceback__, None

@@ -1,4 +1,4 @@
-"""Follows a clock, but doubts a large jump ahead, for jobs whose work cannot be undone."""
+"""Delays large forward jumps of a clock, for jobs whose work cannot be undone."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
 
 
 class SteadyClock:
-    """Follows the readings of a clock, but a large jump ahead only after ``wait_s`` seconds.
+    """Follows a clock, but accepts a large forward jump only after it has lasted ``wait_s`` seconds.
 
     Attributes:
         doubted_us: by how much the last reading was ahead of the result.
@@ -15,16 +15,16 @@ class SteadyClock:
     def __init__(self, wait_s: float) -> None:
         self.doubted_us = 0
         self._wait_s = wait_s
-        #: The last reading that was believed, and its monotonic time.
+        #: The last reading that was accepted, and its monotonic time.
         self._believed: tuple[int, float] | None = None
         self._doubted_since: float | None = None
 
     def set(self, time_us: int, now: float) -> None:
-        """Believe that it is ``time_us`` at the monotonic time ``now``."""
+        """Accept ``time_us`` as the correct time at the monotonic time ``now``."""
         self._believed, self._doubted_since, self.doubted_us = (time_us, now), None, 0
 
     def read(self, reading_us: int, now: float) -> int:
-        """Return the time to go by, for a reading at the monotonic time ``now``."""
+        """Return the reading or, while a large jump is not accepted yet, the time without that jump."""
         if self._believed is not None:
             believed_us, at = self._believed
             expected_us = believed_us + int((now - at) * 1_000_000)

@@ -26,7 +26,7 @@ class Topology:
         if settings.peer_advertise:
             self._peer[self.node_id] = settings.peer_advertise
         self._settings = settings
-        #: This broker founds no cluster. With ``join_only``, that also depends on its data directory.
+        #: If true, this broker waits to be added. With ``join_only``, its data directory can also set this.
         self.joins = settings.join and not settings.members
         self._newest: Callable[[], Configuration] | None = None
 

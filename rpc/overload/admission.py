@@ -41,7 +41,7 @@ class Admission:
         self._max_bytes = max_bytes
         self.calls = 0
         self.bytes = 0
-        #: Open streams, as their service counts them.
+        #: The number of open publish streams, which their service updates.
         self.streams = 0
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
         self._urgent: deque[tuple[int, asyncio.Future[None]]] = deque()
@@ -81,7 +81,7 @@ class Admission:
         self.bytes += size
 
     def enter_first(self, size: int) -> None:
-        """Take a request of any size before all that wait, into room that no publish can fill.
+        """Admit a request of any size ahead of all waiters, into a reserve that publishes cannot use.
 
         Raises:
             OverloadedError: other such requests have filled that room.

@@ -49,12 +49,12 @@ _RECOVERY = 2.0
 _RELIEF = 0.7
 #: The log's highest measured speed decays by this factor at each adjustment.
 _FORGOTTEN = 0.9
-#: Normal publishes may always have in flight what the log stores in 70 ms. With less, each turn of the log
-#: stores so little that its fixed cost lowers the throughput.
+#: Normal publishes may always have as many bytes in flight as the log stores in 70 ms. With less, each turn
+#: of the log stores so little that its fixed cost lowers the throughput.
 _BUSY_S = 0.07 / SHARES[Priority.NORMAL]
 #: A broker whose requests wait for less than this part of the allowed time has capacity to spare.
 _IDLE_WAIT_SHARE = 0.25
-#: The bytes in flight are limited to this much time of the log, or to ``UNPROVEN_ROOM`` if that is more.
+#: The bytes in flight are limited to what the log stores in these seconds, or ``UNPROVEN_ROOM`` if more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
 _FIRST_PAUSE_S = 0.1
@@ -111,7 +111,7 @@ class _Line:
             OrderedDict(),
         )
         self._patients_turn = False
-        #: When the log could have stored all requests of this priority that were refused.
+        #: The time by which the log could have stored all refused requests of this priority.
         self.refused_until = 0.0
         #: The last time at which the line had no impatient request.
         self.since = 0.0
@@ -248,7 +248,7 @@ class LoadShedder:
         self._lacked = True
         if refuse:
             stands = now - line.since > STANDING_S
-            # A room that has just shrunk must not cost critical records a pause.
+            # Reduced limits alone must not shorten the wait of critical records, and so get them refused.
             stands = stands or (self.room < 1.0 and priority is not Priority.CRITICAL)
             # Room is freed once per turn of the log, so a request with a shorter wait would never get any.
             turn = min(STANDING_S, max(self._max_wait_s, self._waited_s))
@@ -412,7 +412,7 @@ class LoadShedder:
         if queue.entries > seen.entries:
             waited += (queue.waited_s - seen.waited_s) / (queue.entries - seen.entries)
         self._waited_s = waited
-        # An operation always waits for the write before its own.
+        # Allow for one flush, because an operation always waits for the previous write.
         bound = self._max_wait_s * (_RELIEF if self.room < 1.0 else 1.0) + queue.flush_s
         used = self._used / _SAMPLES
         # A moment without answers does not mean that the log has become slower.

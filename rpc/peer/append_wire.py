@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from holdfast.codec.wire_format import read_varint, varint
 from holdfast.v1 import peer_pb2
 
-#: Smaller frames are parsed faster by protobuf, copies and all.
+#: Protobuf parses frames below this size faster, despite its copies.
 OPEN_BYTES = 16 << 10
 
 #: A smaller command is joined with its neighbouring bytes, because a separate part costs more than a copy.

@@ -16,7 +16,7 @@ from holdfast.rpc.peer.sockets import GONE
 
 _READ_BYTES = 1 << 18
 _PARTS_AT_ONCE = 64
-#: One busy peer must not keep the others waiting.
+#: One flush writes about this many bytes at most, so that a busy peer does not keep the others waiting.
 _FLUSH_BYTES = 4 << 20
 
 

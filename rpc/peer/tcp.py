@@ -48,8 +48,8 @@ logger = logging.getLogger(__name__)
 HELLO_BYTES = 4096
 HANDSHAKE_SECONDS = 5.0
 MAX_PENDING = 32
-_POLL_BYTES = 4 << 20  # One busy peer must not keep the others waiting.
-#: This broker's own dial takes precedence over the peer's for only this long, because it may reach no broker.
+_POLL_BYTES = 4 << 20  # This limits one poll's read from a peer, so that other peers do not wait.
+#: If both sides dial, this broker's attempt wins for only this long, because its address may be wrong.
 _DIALLING_SECONDS = 1.0
 #: A slowly arriving frame is reported as a sign of life at this interval, like a heartbeat.
 _ACTIVE_SECONDS = 0.05
@@ -232,8 +232,8 @@ class TcpTransport:
         if self._awake or self._closed:
             return
         self._awake = True
-        # A full pipe wakes as well as one more byte; a pipe that the engine's
-        # thread has just closed has nobody to wake.
+        # Errors are harmless: a full pipe wakes the engine anyway, and a closed pipe means that the engine
+        # has stopped.
         with contextlib.suppress(OSError):
             self._wake_write.send(b"\0")
 

@@ -71,7 +71,7 @@ _STREAMS_S = 1.0
 _ENGINE_S = 10.0
 #: A removed broker keeps answering this long, because clients ask for the members only every 10 s.
 _FAREWELL_S = 30.0
-#: The interval at which the certificate's files are checked; it bounds how long a removed authority counts.
+#: The certificate files are checked at this interval, so a removed CA is trusted for at most this long.
 _CERTIFICATES_S = 1.0
 
 _START = Progress(0, 0, 0, Role.FOLLOWER, None)
@@ -355,7 +355,7 @@ class Broker:
             cluster_id=settings.cluster_id,
             boot_id=secrets.randbits(63) or 1,
             listen=_pair(settings.peer_listen_address),
-            # A single node opens the port once there is somebody to link with.
+            # A single node opens its peer port only when a second broker is added.
             alone=len(self.topology.founding.members) == 1,
             peers={
                 node_id: _pair(Address.parse(member.peer, f"members.{node_id}.peer"))
@@ -545,7 +545,7 @@ class Broker:
             self._on_failure(error)
 
     def _say_farewell(self, error: RemovedError) -> None:
-        """Tell clients for a while where the others are: some know this broker only."""
+        """Keep redirecting clients for a while after removal, because some know only this broker."""
         logger.warning(
             "%s; for %g s it still gives clients the addresses of the other brokers", error, _FAREWELL_S
         )

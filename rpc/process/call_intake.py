@@ -1,6 +1,6 @@
 """Lets gRPC's asyncio server take in several new calls in one round of a busy event loop.
 
-By itself it asks its core for one call of each method, and for the next when that has come
+By default the server asks gRPC's core for one call of each method, and for the next only after that
 (``AioServer._server_main_loop`` in grpcio 1.85). Each answer queues behind the messages of all open streams,
 so a busy broker takes in some twenty calls a second: too few when all clients come to a new leader. gRPC's
 C++ server keeps many requests open; Python's has no setting for it.

@@ -30,16 +30,16 @@ Rows = Sequence[IndexRow]
 
 #: The fetches that run at once. Prefetches leave some of them to the readers that wait.
 MAX_FETCHES, _MAX_PREFETCHES = 32, 24
-#: The cache keeps so many chunks whatever their size, because one step of a reader may need several.
+#: The cache keeps this many chunks whatever their size, because one step of a reader may need several.
 MIN_CHUNKS = 4
-#: Each chunk that a reader passes in order lets the cache read so many more chunks ahead.
+#: Each chunk that a reader passes in order lets the cache read this many more chunks ahead.
 _AHEAD_STEP = 8
 #: The memory that a batch and a chunk take beside their bytes.
 _ROW_OVERHEAD, _CHUNK_OVERHEAD = 600, 1_000
 FETCH_TIMEOUT_S = 30.0
 #: A chunk that could not be fetched is tried again after this time.
 _RETRY_S = 1.0
-#: Clients retry sooner, because another broker may reach the store, and other partitions may have news.
+#: Clients retry sooner, because another broker may reach the store, and other partitions may have data.
 _CLIENT_RETRY_MS = 200
 _UNAVAILABLE = "the archive is unavailable; `holdfast archive status` or the broker's log gives the cause"
 #: A prefetched chunk that nobody has read for this long no longer holds up other prefetches.
@@ -265,7 +265,7 @@ class ChunkCache:
         """Read ahead if the chunks before this one were read in order, and return their number."""
         streak = self._streaks.get((chunk.topic_id, chunk.partition, chunk.base_offset), 0)
         if streak:
-            # The caller is still inside its read transaction.
+            # The read ahead is deferred, because the caller is still inside its read transaction.
             self._loop.call_soon(self._read_ahead, chunk, min(streak * _AHEAD_STEP, _MAX_PREFETCHES))
         return streak
 

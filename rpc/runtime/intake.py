@@ -34,7 +34,7 @@ class KeyedWrite(Protocol):
         """Tell whether there is something to propose."""
 
     def op(self) -> bytes:
-        """Return the operation that stores what is left."""
+        """Return the operation that stores the records that are not known duplicates."""
 
     def repeated(self, marked: Sequence[log_pb2.MarkedRecord]) -> None:
         """Leave out the records that the log has already."""
@@ -88,7 +88,8 @@ class Intake:
             consumers: the groups whose records the request settles. Such a request ends work that was
                 admitted before: backlog limits slow it down, but neither they nor quotas nor load refuse it.
             by_job: the leader itself writes. It needs no permission, has no quota, and understands refusals.
-            delayed: so many parts at the end are delayed records. They meet backlog limits when they are due.
+            delayed: the number of final parts that are delayed records. Backlog limits apply when they are
+                due.
 
         Raises:
             PermissionDeniedError, UnauthenticatedError, UnknownTopicError: the request cannot be stored.
@@ -97,7 +98,7 @@ class Intake:
         """
         topics, size, priority = [], 0, None
         for name, part_size in parts:
-            # A job writes what a client has arranged, so the audit topic is closed to jobs too.
+            # Clients choose the topics that jobs write to, so jobs may not write to the audit topic either.
             if name == AUDIT_TOPIC or not (by_job or self._policy.may_publish(name)):
                 await self._policy.demand((Need("publish", "topic", name),))
             topic = self._topics.cached(name) or await self._topics.find(name, timeout)
@@ -196,7 +197,7 @@ class Ticket:
         self.charged = ()
 
     def cancel(self) -> None:
-        """Free the place at the load shedder of a request that has not arrived."""
+        """Free the load shedder's capacity that was reserved for a request that never arrived."""
         if self.size is not None:
             self._intake.shedder.cancel(self.size, self.priority, self._usage)
             self.size = None

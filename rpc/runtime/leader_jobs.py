@@ -19,7 +19,7 @@ _RETRY_S = 1.0
 
 
 class Job:
-    """Does one kind of background work. Its place is ``JOBS`` in process/node_services.py.
+    """Does one kind of background work. Each job is listed in ``JOBS`` in process/node_services.py.
 
     A job runs at the time that its last run named, after ``wake``, when the leader, a topic or a grant has
     changed, and every ``maintenance.interval_ms``. A ``TestBus`` also runs it after each change of the log.
@@ -38,11 +38,11 @@ class Job:
         self._warnings = LogLimit(1)
 
     async def run_once(self) -> float:
-        """Do what is due, and return the seconds until more is known to be due, or infinity."""
+        """Do the work that is due, and return the seconds until the next known work, or infinity."""
         raise NotImplementedError
 
     def follow(self) -> None:
-        """Do what a node that does not lead does instead of a run. It is also called at the start."""
+        """Run in place of ``run_once`` on a node that does not lead, and once on every node at the start."""
 
     async def run(self) -> float:
         """Call ``run_once`` on the leader, log a failure, and return the seconds until the next run."""

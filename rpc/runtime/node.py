@@ -48,7 +48,7 @@ _E = TypeVar("_E")
 
 
 class Engine(Protocol):
-    """Names what services ask ``cluster.engine.Engine`` directly, and not through the bridge."""
+    """Lists the methods of ``cluster.engine.Engine`` that services call without the bridge."""
 
     def status(self) -> EngineStatus: ...
 
@@ -167,7 +167,7 @@ class Node:
     async def submit(
         self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()
     ) -> Outcome:
-        """Propose an operation once the cluster knows it, and wait until its effects can be read here.
+        """Propose an operation if the feature level allows it, and wait until its effects are visible.
 
         Args:
             event: what the audit topic records, or None if no caller asked for this operation.

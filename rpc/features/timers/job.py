@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 #: The longest pause, after which a change of the wall clock is noticed.
 _LOOK_S = 1.0
-#: Resting keeps the event loop free, and the minimum rest lets several timers share a log entry.
+#: Pauses between steps keep the event loop free, and the minimum pause lets timers share a log entry.
 _PACE = Pace(4, minimum_s=0.005)
 #: The pause of a topic whose step failed.
 _RETRY_MS = 250
@@ -29,7 +29,7 @@ _JUMP_WAIT_S = 60.0
 
 
 class Timers(Job):
-    """Drives the ``TimerPlanner`` on the leader. A topic that cannot take records waits alone."""
+    """Drives the ``TimerPlanner`` on the leader. A topic that refuses records delays no other topic."""
 
     name = "timers"
 
@@ -41,7 +41,7 @@ class Timers(Job):
         self._watch = node.bridge.watch()
         self._planning_s = 0.0
         self._behind = False
-        #: The ids of the topics whose present hold has been logged.
+        #: The ids of the topics whose current delay has been logged.
         self._late: set[int] = set()
         self._refusals = Refusals()
         self._log_limits = {kind: LogLimit(6) for kind in ("late", "skipped", "dropped")}
@@ -64,7 +64,7 @@ class Timers(Job):
             await self._watch.wait(min(seconds - rest, _LOOK_S))
 
     async def run_once(self) -> float:
-        """Fire what is due, and return the seconds until the next timer."""
+        """Fire the timers that are due, and return the seconds until the next timer."""
         self._watch.add([TIMERS_CHANGED])
         self._behind = False
         try:
