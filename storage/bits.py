@@ -1,4 +1,4 @@
-"""Sets of offsets as bits, in chunks of 4,096.
+"""Represents sets of offsets as bitmaps, in chunks of 4,096 bits.
 
 A chunk is an int whose bit *i* stands for offset ``chunk * 4096 + i``; on disk
 it is 512 bytes, little-endian. Pure: no table, no state.

@@ -18,12 +18,12 @@ _OF_TOPIC = struct.Struct(">5sI")
 _U64 = struct.Struct(">Q")
 _NEXT_MOVE = b"moves"
 _MOVE = struct.Struct(">5sH")
-#: The latest moves of groups are kept in a ring of this many rows.
+#: A *move* is a new definition or position of a group. The latest moves are kept in a ring of this size.
 KEPT_MOVES = 1_024
 
 
 class Deletion(NamedTuple):
-    """Describes a deleted topic whose missed records are counted for the groups up to ``after``."""
+    """Tracks the count of records that groups lost with a deleted topic; ``after`` is the last group done."""
 
     topic: str
     at_us: int
@@ -64,7 +64,7 @@ def marks_of(r: Reader, topic_id: int) -> int:
 
 
 def add_marks(w: Writer, topic_id: int, n: int) -> None:
-    """Add ``n``, which may be negative, to a topic's count of marks."""
+    """Add ``n``, which may be negative, to a topic's count of idempotency keys."""
     key = _OF_TOPIC.pack(b"marks", topic_id)
     total = marks_of(w, topic_id) + n
     if total:
@@ -74,7 +74,7 @@ def add_marks(w: Writer, topic_id: int, n: int) -> None:
 
 
 def shortening(r: Reader) -> tuple[int, bytes] | None:
-    """Return a topic whose marks still have to get a shorter window, and the digest to continue at."""
+    """Return a topic whose idempotency keys still need a shorter lifetime, and the digest to continue at."""
     row = next(r.scan(Table.CURSORS, b"short", b"short" + b"\xff" * 5), None)
     return None if row is None else (_OF_TOPIC.unpack(row[0])[1], row[1])
 
@@ -99,7 +99,7 @@ def set_access_changed(w: Writer, index: int, *, gives: bool) -> None:
 
 
 def measured_below(r: Reader) -> int:
-    """Return the log index from which entries of feature levels below 5 may still have to be measured."""
+    """Return the log index from which entries written below feature level 5 may lack a stored size."""
     value = r.get(Table.CURSORS, _MEASURED)
     return 0 if value is None else _U64.unpack(value)[0]
 
@@ -110,7 +110,7 @@ def set_measured_below(w: Writer, index: int) -> None:
 
 
 def deletion(r: Reader, topic_id: int) -> Deletion | None:
-    """Return the progress of the count for a deleted topic; None if no count is running."""
+    """Return the progress of counting a deleted topic's missed records, or None if no count is running."""
     value = r.get(Table.CURSORS, _OF_TOPIC.pack(b"count", topic_id))
     if value is None:
         return None
@@ -119,7 +119,7 @@ def deletion(r: Reader, topic_id: int) -> Deletion | None:
 
 
 def set_deletion(w: Writer, topic_id: int, progress: Deletion | None) -> None:
-    """Store the progress of the count for a deleted topic; None ends the count."""
+    """Store the progress of counting a deleted topic's missed records; None ends the count."""
     key = _OF_TOPIC.pack(b"count", topic_id)
     if progress is None:
         w.delete(Table.CURSORS, key)

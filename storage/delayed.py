@@ -27,7 +27,7 @@ ALL_TOPICS = 0
 
 
 class Place(NamedTuple):
-    """Locates the record of a name. ``number`` rises with every record, so it orders those of one time."""
+    """Locates a delayed record. ``number`` rises with each record, and orders those with equal due times."""
 
     due_us: int
     number: int
@@ -57,8 +57,8 @@ def find(r: Reader, topic_id: int, name: str) -> Place | None:
 
 
 def scan(r: Reader, topic_id: int, after: tuple[int, int] = (0, 0)) -> Iterator[DelayedRow]:
-    """Yield the records of a topic in the order of delivery, behind a due time and number."""
-    # Readers step over every row that was deleted since the last commit of LMDB, so begin at the first one.
+    """Yield a topic's records in order of delivery, starting after the given due time and number."""
+    # Start at the first live row, or the scan would step over all rows deleted since LMDB's last commit.
     first = _summary(r, topic_id)[2:]
     if not any(first):
         return
@@ -81,7 +81,7 @@ def count_due(r: Reader, now_us: int) -> int:
 
 
 def totals(r: Reader, topic_id: int = ALL_TOPICS) -> Totals:
-    """Return how much waits for a topic."""
+    """Return the number and the bytes of a topic's delayed records."""
     return Totals(*_summary(r, topic_id)[:2])
 
 

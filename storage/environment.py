@@ -19,7 +19,7 @@ from holdfast.common.ownership import inherit_owner
 from holdfast.errors import ClosedError, StorageError
 from holdfast.storage.port import Table
 
-#: Enough for every event-loop read and export of a broker at once.
+#: This many reader slots are enough for all concurrent reads and exports of a broker.
 _MAX_READERS = 512
 
 Database = Any  # This is py-lmdb's handle of a named table, whose class is private.

@@ -29,9 +29,8 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     retrying: int = 0  # The number of the flow's rows in ``retries``.
     settled_at_us: int = 0  # The log time at which a record was last settled.
     owner: str = ""  # The id of the member that owns the partition.
-    #: The log index of the last entry that made the group read stored records from an offset on: a seek, or
-    #: the first position of a group with a dead-letter topic. It is 0 if there was none since feature level
-    #: 4.
+    #: The log index of the last seek, or of the group's first position if records followed it (see
+    #: ``notes_first_position``). It is 0 if there was neither since feature level 4.
     restart_index: int = 0
     #: The offset from which the entry at ``restart_index`` made the group read.
     restart_offset: int = 0

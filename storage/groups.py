@@ -1,4 +1,4 @@
-"""Consumer groups: their definitions, and the offsets they have committed."""
+"""Stores the definitions of consumer groups, and their committed offsets."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ class GroupRow(msgspec.Struct, frozen=True, gc=False):
     """Holds one group's stored row."""
 
     held: int = 0  # The number of partitions in which the group has an offset.
-    generation: int = 0  # log index of the last change of its definition, members or owners
-    definition: bytes = b""  # a serialised GroupRow of log.proto; empty: not defined yet
+    generation: int = 0  # The log index of the last change of the definition, members or owners.
+    definition: bytes = b""  # This is a serialised GroupRow of log.proto, or empty for an undefined group.
 
 
 class CommittedOffset(msgspec.Struct, frozen=True, gc=False):
@@ -189,5 +189,5 @@ def digest(r: Reader) -> bytes:
 
 def _add_held(w: Writer, group: str, n: int) -> None:
     row = read(w, group) or GroupRow()
-    # A group that was forgotten and created again has not counted the offsets of its earlier life.
+    # A recreated group has not counted the offsets that ``forget`` left behind, so the count stops at 0.
     write(w, group, GroupRow(max(row.held + n, 0), row.generation, row.definition))

@@ -34,8 +34,7 @@ class EntryKind(IntEnum):
     COMMAND = 0  # The entry holds operations.
     NO_OP = 1  # A new leader begins its term with this empty entry.
     CONFIGURATION = 4  # The entry holds the members and the feature level.
-    # An applied entry whose unused bytes were removed (cluster/erasure/stripping.py). It is never
-    # replicated.
+    # An applied entry without its unused bytes (cluster/erasure/stripping.py). It is never replicated.
     STRIPPED = 5
 
 
@@ -415,7 +414,7 @@ def set_applied(w: Writer, index: int) -> None:
 
 
 def read_stamp(r: Reader) -> Stamp:
-    """Return the noted stamp. Releases before 0.4 note none, so the log may hold newer applied commands."""
+    """Return the stored time of the last applied command. It may be stale: releases before 0.4 store none."""
     value = r.get(Table.META, _STAMP_KEY)
     return Stamp() if value is None else Stamp(*_STAMP.unpack(value))
 

@@ -217,7 +217,7 @@ class LmdbStore:
             return snapshot.base.raw(table, key)
 
     def seal_rows(self) -> None:
-        """Seal every small row, in the open transaction: the step from format 1 to 2."""
+        """Add a checksum (seal) to each row outside the journal, to migrate from format 1 to 2."""
         self.writer()
         writer = self._side.opened
         for table in Table:
@@ -305,8 +305,8 @@ class LmdbStore:
         old.retire(lambda: self._remove_later(old.path))
 
     def _remove_later(self, path: Path) -> None:
-        # Unlinking gigabytes takes a while, and the last reader may have been
-        # on the event loop. The last readers of two environments may leave at once.
+        # A thread deletes the files, because that is slow and the caller may be on the event loop. The lock
+        # is needed because the last readers of two environments may leave at once.
         with self._removing:
             self._removers = [t for t in self._removers if t.is_alive()]
             remover = threading.Thread(target=self._housing.remove, args=(path,), daemon=True)

@@ -13,7 +13,7 @@ from holdfast.storage.environment import Database
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
 
-#: The table without seals. Its rows carry their own CRC, because they are read in slices.
+#: Only this table's rows lack a trailing checksum (seal). They are read in slices, and have their own CRC.
 UNSEALED = Table.JOURNAL
 
 _CONTENT, _SEAL = slice(-SEAL_BYTES), slice(-SEAL_BYTES, None)

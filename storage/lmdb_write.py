@@ -258,8 +258,7 @@ class WriteSide:
         """
         commits = self.commits
         if self._counted[0] != commits:
-            # Use the commit count from before the counting, so that a concurrent commit invalidates the
-            # result.
+            # Cache the earlier commit count, so that a concurrent commit invalidates the result.
             self._counted = (commits, _used_pages(self.environment))
         return self._counted[1]
 
@@ -310,8 +309,7 @@ class WriteSide:
             # LMDB calls a write that was cut short by a full disk an I/O error.
             if self._staged and (_is_full(error) or getattr(error, "code", None) == errno.EIO):
                 raise StorageFullError(f"no space for the snapshot: {error}") from error
-            # The process must end, because the commit may not be on disk and a second fsync may succeed
-            # falsely.
+            # The process must end: the commit may not be on disk, and a second fsync may falsely succeed.
             self.fail(f"a commit failed; {_remedy(error, self.environment.path)}: {error}")
             raise StorageError(self._failed or "") from error
         self.commits += 1

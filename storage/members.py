@@ -1,4 +1,4 @@
-"""Members of groups: known to every replica, so that a new leader keeps their partitions for them."""
+"""Stores the members of groups on every replica, so that a new leader keeps their partitions for them."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ MAX_NAME_BYTES = 200
 
 
 class MemberRow(msgspec.Struct, frozen=True, gc=False):
-    """One member of a group."""
+    """Describes one member of a group."""
 
     name: str  # The name is only for display.
-    fixed: bool  # a static member
-    grace_ms: int  # how long its place is kept after its stream has ended
+    fixed: bool  # The member is static: it keeps its id and its partitions across restarts.
+    grace_ms: int  # The member stays in the group for this long after its stream has ended.
     joined_at_us: int
 
 

@@ -205,7 +205,7 @@ def _rows_of(r: Reader, chunk: ChunkRow) -> Sequence[IndexRow]:
 
 
 def outline_rows(chunk: ChunkRow) -> Sequence[IndexRow]:
-    """Return a chunk's outline: one row with the times of the last batch, like a merged hole."""
+    """Return one index row that stands for a whole archived chunk, so that the chunk need not be fetched."""
     whole = IndexRow(
         base_offset=chunk.base_offset,
         count=chunk.next_offset - chunk.base_offset,
@@ -283,7 +283,7 @@ def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Ite
 
 
 def rewind(w: Writer, key: bytes, now_us: int) -> bool:
-    """Let the append times of the partition with this key go on from ``now_us``, if they are ahead of it.
+    """Set the last append time of the partition with this key back to ``now_us``, if it is later.
 
     Its batches keep their times; ``appended_by`` puts them in order again.
 
@@ -365,7 +365,7 @@ def offset_at_time(
 
 
 def _first_in(r: Reader, chunk: ChunkRow, fits: Callable[[IndexRow], bool]) -> int:
-    """Finish a search of the outline: return the offset of the first batch in a chunk that fits."""
+    """Return the offset of a chunk's first batch for which ``fits`` is true, or else the chunk's end."""
     return next((row.base_offset for row in _rows_of(r, chunk) if fits(row)), chunk.next_offset)
 
 
@@ -432,7 +432,7 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
 
 
 def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
-    """Return the verified bytes of many batches, up to the first damaged one; ``read_batch`` reports that."""
+    """Return the verified bytes of many batches, and stop silently before the first damaged one."""
     get_slice, key_of = r.get_slice, journal.row_key
     batches = [
         row.data or get_slice(_JOURNAL, key_of(row.log_index), row.position, row.length) or b""
@@ -658,7 +658,7 @@ def _range(topic_id: int, partition: int, from_offset: int) -> tuple[bytes, byte
 
 
 def release(w: Writer, rows: list[IndexRow]) -> None:
-    """Drop the references of index rows to their log entries, and the entries that nobody wants any more."""
+    """Drop the references of index rows to their log entries, and delete the entries that become unused."""
     weights: dict[int, list[int]] = {}
     for row in rows:
         if not row.is_hole:

@@ -189,7 +189,7 @@ class Staged(Protocol):
 class Store(Protocol):
     """Holds one environment. Only one thread may use ``writer``, but any thread may use ``read``."""
 
-    #: What ``read`` gives its readers as ``Reader.chunks``.
+    #: ``read`` passes this source of archived rows to its readers, as ``Reader.chunks``.
     chunks: ChunkSource | None
 
     def read(self, *, whole_rows: bool = False) -> AbstractContextManager[Reader]:

@@ -1,4 +1,4 @@
-"""How much each identity may publish."""
+"""Stores the quotas that limit how much each identity may publish."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counts the batches that are still wanted in each log entry, and deletes an entry with its last batch.
+"""Counts each log entry's *wanted* batches, which partitions still use, and deletes entries without any.
 
 From feature level 5 on, an entry is also *measured*: its row says how large the entry is, and how much space
 its wanted batches would take in another entry. The difference is what a move of these batches would free.
@@ -17,9 +17,9 @@ from holdfast.storage.port import Reader, Table, Writer
 _COUNTED = struct.Struct(">I")
 _MEASURED = struct.Struct(">III")
 
-# The next two numbers decide replicated rows, so a change of one needs a new feature level.
+# The next two numbers affect replicated rows, so changing either needs a new feature level.
 
-#: Fewer unused bytes than this are never worth a move.
+#: An entry's batches are never moved to free fewer bytes than this.
 MIN_UNUSED = 256
 #: An entry is *sparse* once one in this many of its bytes is unused. So at most three bytes are written to
 #: free one, and the unused bytes that stay are less than a third of the wanted ones.

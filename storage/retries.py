@@ -1,4 +1,4 @@
-"""Records of a group that failed and wait for another attempt, or are parked."""
+"""Stores the records of a group that have failed and wait for another attempt, or are parked."""
 
 from __future__ import annotations
 

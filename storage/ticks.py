@@ -20,7 +20,7 @@ def add(w: Writer, topic_id: int, next_us: int, name: str) -> None:
 
 
 def remove(w: Writer, topic_id: int, next_us: int, name: str) -> None:
-    """Delete what ``add`` wrote."""
+    """Remove a schedule's next tick from the index."""
     w.delete(Table.TICKS, _HEAD.pack(topic_id, next_us) + name.encode())
 
 

@@ -15,7 +15,7 @@ from holdfast.storage.port import Reader, Table, Writer
 # Fields of later releases follow after a zero byte, unless they are all 0.
 # From feature level 6 on, "d" + name -> what the deleted topics of this name held.
 _DELETED = struct.Struct(">QQ")
-#: Such rows are kept for this many unused names. One row holds the highest numbers of all older ones.
+#: "d" rows are kept for this many deleted names. The "f" row holds the maxima of all older, dropped rows.
 _MAX_UNUSED_NAMES = 1000
 _FORGOTTEN = b"f"
 _ID = struct.Struct(">cI")
@@ -128,7 +128,7 @@ def write(w: Writer, row: TopicRow) -> None:
     if known is not None and known.name != row.name:
         raise StorageError(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
     if known is None and (forgotten := w.get(Table.TOPICS, _FORGOTTEN)) and not any(deleted(w, row.name)):
-        # The name may be a forgotten one, and a needless warning is better than a silent gap.
+        # This name's "d" row may have been dropped. Assume so: a needless warning beats a silent gap.
         w.put(Table.TOPICS, b"d" + row.name.encode(), forgotten)
     w.put(Table.TOPICS, by_name, _U32.pack(row.id))
     w.put(
@@ -153,7 +153,10 @@ def remove(w: Writer, topic_id: int) -> bool:
 
 
 def deleted(r: Reader, name: str) -> tuple[int, int]:
-    """Return the log index at which this name last lost records, and at most how many in all, or zeros."""
+    """Return when (by log index) a topic of this name was last deleted with records, and at most how many.
+
+    The count covers all such deletions. Both numbers are 0 if there was none.
+    """
     value = r.get(Table.TOPICS, b"d" + name.encode())
     return (0, 0) if value is None else _DELETED.unpack(value)
 

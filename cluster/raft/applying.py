@@ -147,7 +147,7 @@ class Applying(RaftParts):
             self._sweeping = False
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
-        raise InternalError("PySyncObj loads no state here")  # See faults 4 and 5.
+        raise InternalError("PySyncObj loads no state here")  # See faults 4 and 5 in cures.py.
 
     def replaced(self) -> None:
         """Reload all state from the store after a snapshot was installed."""
@@ -166,4 +166,4 @@ class Applying(RaftParts):
             # Any partition may have changed.
             self.touched.update((topic, partition) for topic, partition, _ in scan_states(reader))
         if self.cures.fail_jumped_waiters:
-            self.host.jumped(self.journal.applied_index)  # See fault 22.
+            self.host.jumped(self.journal.applied_index)  # See fault 22 in cures.py.

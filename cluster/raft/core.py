@@ -242,10 +242,10 @@ class RaftCore(Following, Leading, Voting, Applying):
         """Handle a peer's frame. Drop it if it is empty, or from an unknown peer or an earlier run."""
         follower = self.followers.get(node_id)
         if follower is None:
-            self._drop(node_id, "stranger")  # See fault 11.
+            self._drop(node_id, "stranger")  # See fault 11 in cures.py.
             return
         if not self._same_run(follower, frame):
-            self._drop(node_id, "earlier_run")  # See fault 10.
+            self._drop(node_id, "earlier_run")  # See fault 10 in cures.py.
             return
         kind = frame.WhichOneof("body")
         if kind is None:

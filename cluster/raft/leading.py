@@ -23,7 +23,7 @@ class Leading(RaftParts):
         if self._SyncObj__raftState != LEADER:
             return
         if frame.term != self._SyncObj__raftCurrentTerm and self.cures.drop_stale_replies:
-            self._drop(follower.node_id, "earlier_term")  # See fault 10.
+            self._drop(follower.node_id, "earlier_term")  # See fault 10 in cures.py.
             return
         if follower.node not in self._SyncObj__raftNextIndex:
             # A removed broker has reconnected, and answers an append from the time when it was a member.
@@ -74,7 +74,7 @@ class Leading(RaftParts):
                 node,
                 {"type": "next_node_idx", "reset": False, "success": True, "next_node_idx": match + 1},
             )
-        if self.cures.next_index_forward:  # See fault 2.
+        if self.cures.next_index_forward:  # See fault 2 in cures.py.
             self._SyncObj__raftNextIndex[node] = max(before, match + 1)
         follower.acked(match, now)
         if not follower.votes:

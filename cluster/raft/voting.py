@@ -148,7 +148,7 @@ class Voting(RaftParts):
         if (reply.term != current or frame.term != current) and self.cures.drop_stale_replies:
             return
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
-            return  # See fault 11.
+            return  # Each voter counts only once; see fault 11 in cures.py.
         self._votes.add((current, follower.node_id))
         # Votes are withheld from PySyncObj only with three voters. One peer's vote then makes a majority,
         # so a withheld vote need not be passed on later.

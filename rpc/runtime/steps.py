@@ -39,7 +39,7 @@ _BUSY_S = 0.5
 
 
 class Pace(NamedTuple):
-    """Makes the rest after a step a multiple of the time that the step took, within bounds."""
+    """Makes the pause after a step a multiple of the time that the step took, within bounds."""
 
     factor: float
     minimum_s: float = 0.0
@@ -96,7 +96,7 @@ class StepDriver:
         *,
         wait: bool = True,
     ) -> int:
-        """Pass the guards of topics, ``commit``, and return the milliseconds of pause that they ask for.
+        """Admit records through ``Intake``, commit them, and return the requested pause in milliseconds.
 
         Args:
             encode: frames the operation, once the guards have admitted it.
@@ -115,7 +115,7 @@ class StepDriver:
         return ticket.pause_ms
 
     async def drive(self, work: Work, pace: Pace, *, frees_space: bool = False) -> None:
-        """Plan, commit and rest until the work is done. The work plans a refused step again.
+        """Plan, commit and pause until the work is done. A refused step is planned again.
 
         Args:
             frees_space: the work goes on when the disks are full, and rests only while others write.

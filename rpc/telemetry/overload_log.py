@@ -44,7 +44,7 @@ class OverloadLog:
             known.times += 1
 
     def look(self, now: float) -> None:
-        """Log the causes whose minute is over."""
+        """Log a summary for each cause whose last line is a minute old."""
         for cause, known in list(self._causes.items()):
             if now - known.logged_at < _SILENCE_S:
                 continue

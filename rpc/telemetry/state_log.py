@@ -35,7 +35,7 @@ _LOOK_S = 1.0
 PATIENCE_S = 5.0
 #: Seconds between two lines about dead letters of a group.
 _SILENCE_S = 60.0
-#: Dead letters that one line names.
+#: One log line names at most this many dead letters.
 _NAMED = 10
 _NO_MEMBER = (
     "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`. If it was a "
@@ -49,7 +49,7 @@ class StateLog:
     Args:
         status: returns the engine's current status.
         reserve, largest: see ``RoomLog``.
-        patience: seconds without a leader before that is said.
+        patience: the seconds without a leader after which a warning is logged.
         records_per_minute: see ``RecordLog``.
     """
 
@@ -143,7 +143,7 @@ class LeaderLog:
         self._cause = ""
 
     def look(self, progress: Progress, status: EngineStatus, now: float) -> None:
-        """Say who leads when that has changed, and why nobody leads whenever the cause has changed."""
+        """Log a new leader, or a new cause for the lack of a leader."""
         leader, term = progress.leader_id, progress.term
         if leader is None:
             if self._since is None:

@@ -28,7 +28,7 @@ class ClusterService(Service):
     async def get_status(
         self, request: cluster_pb2.GetStatusRequest, timeout: float
     ) -> cluster_pb2.ClusterStatus:
-        """Return this node's view, without asking another node. Strangers are told where the brokers are."""
+        """Return this node's own view of the cluster. A caller without grants gets a reduced status."""
         if request.wait_ms:
             await self._node.leader_waits.wait(request.after_term, request.wait_ms / 1000)
         status = status_of(self._node)

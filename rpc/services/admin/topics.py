@@ -1,8 +1,7 @@
-"""The Topics service: definitions and limits.
+"""Serves the Topics service, which manages the definitions and limits of topics.
 
-Writes go through the log; reads first make sure of what was acknowledged, and
-fall back to what this node knows when no leader answers (documented in
-``list_topics`` and ``get_topic``).
+Writes go through the log. Reads first wait until all acknowledged writes are visible here. If no leader
+answers, they use this node's own state (see ``list_topics`` and ``get_topic``).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Protects readers that do not name their history from the offsets that a restored cluster uses again.
+"""Protects readers that send no history id from the reused offsets of a restored cluster.
 
 Clients before release 0.4 come back with bare offsets. A broker can recognise them only during the first term
 after a restore or a recovery: then no other leader can have served them in this history.
@@ -30,8 +30,8 @@ def is_first_term(store: Store, progress: Progress) -> bool:
 def beyond_restored_end(error: OffsetOutOfRangeError) -> OffsetOutOfRangeError:
     """Restate the error of a replay that starts beyond the end of a restored partition.
 
-    It lacks ``end_offset``, by which released clients recognise a replica that lags. They would retry until
-    new records have filled the gap, and skip those.
+    The new error lacks ``end_offset``, by which released clients recognise a replica that lags. They would
+    retry until new records have filled the gap, and skip those.
     """
     facts = dict(error.metadata)
     facts["restored_end_offset"] = facts.pop("end_offset")
@@ -52,7 +52,7 @@ class ReturningMembers:
     def check(self, start: bus_pb2.SubscribeStart, progress: Progress) -> None:
         """Check the first message of a member, on the leader.
 
-        It is not enough to refuse its claims: a released client acks such offsets when they come again.
+        Refusing its claims is not enough, because a released client acks those offsets on redelivery.
 
         Raises:
             HistoryChangedError: the member names another history.

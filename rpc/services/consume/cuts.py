@@ -1,4 +1,4 @@
-"""Serves cuts: moments that hold in all partitions of all topics."""
+"""Serves cuts. A cut is a log index, which marks one consistent position in all partitions of all topics."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class CutService(Service):
 
     @call("EventBus/GetCut", Free.KNOWN, leader=True)
     async def get_cut(self, request: bus_pb2.GetCutRequest, timeout: float) -> bus_pb2.GetCutResponse:
-        """Return the cut behind everything that was acknowledged before the call.
+        """Return a cut that lies after all records that were acknowledged before the call.
 
         A transaction is one log entry, so no index lies inside a transaction.
 

@@ -28,7 +28,7 @@ def batches_field(topic: str, slices: Iterable[Slice]) -> tuple[Parts, int]:
     for item in slices:
         row = item.row
         data = item.data
-        # The batch ends the encoding, where clients find it without copying it.
+        # The batch is the last field, so that clients can locate it without a copy.
         head = records_pb2.StoredBatch(
             topic=topic,
             partition=row.partition,
@@ -57,7 +57,7 @@ def delivery_response(batches: Parts, length: int) -> bytes:
     return b"".join((b"\x12", varint(length), *batches))
 
 
-#: The number a member knows a partition by.
+#: Returns a partition's slot, the number by which members refer to it.
 SlotOf = Callable[[PartitionKey], int]
 
 #: This notice goes to a member that waits for records without having granted credits.
@@ -109,7 +109,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
 
 
 def _add_as_sparse(delivery: bus_pb2.Delivery, slot: int, slices: list[Slice]) -> None:
-    """Add whole slices as sparse batches, in which released clients take an append time for each record."""
+    """Add whole slices as sparse batches, from which released clients read each record's append time."""
     for item in slices:
         base, runs = runs_of([(item.first, item.last + 1)])
         delivery.sparse.add(

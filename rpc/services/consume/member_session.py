@@ -33,7 +33,7 @@ logger = logging.getLogger("holdfast.rpc.services.member_session")
 
 #: A client of protocol 0 may send only these kinds of request.
 _FIRST_KINDS = ("start", "ack", "credit")
-#: The interval at which the broker checks whether a clogged member has read its responses.
+#: While a member's queue of responses is full, the broker checks the queue at this interval.
 _CLOGGED_S = 0.01
 
 
@@ -43,8 +43,8 @@ class MemberSession:
     Args:
         session: the group's state of the stream, whose ``notify`` sets ``wake``.
         records: deliver decoded records instead of batches.
-        repaired: reads, and has damaged rows fetched from another node.
-        egress: bounds what is on its way to the client.
+        repaired: runs a read, and repeats it after damaged rows were repaired.
+        egress: limits the bytes in flight to the client.
         access: checks the member's grants again when its group is redefined.
     """
 
@@ -78,7 +78,7 @@ class MemberSession:
         self._heartbeat_s = settings.first_heartbeat
         self._loop = asyncio.get_running_loop()
         self._alarm = Alarm(wake.set)
-        #: Acks that wait until the next delivery has left.
+        #: The acks that are applied only after the next delivery has been sent.
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
         #: The time at which pending confirmations are sent without waiting for a delivery.
@@ -221,7 +221,7 @@ class MemberSession:
                 await self._wait(said + self._heartbeat_s)
 
     async def _let_others_run(self, empty: Fetched) -> None:
-        """Yield after a fetch that has found nothing so far. Heartbeats go on during a wait for budget."""
+        """Yield after an unfinished fetch, or queue for filter budget without blocking heartbeats."""
         if empty.needs_budget:
             self._host.pacer.enqueue(self._wake)
         else:
@@ -229,7 +229,7 @@ class MemberSession:
 
     @property
     def _asks(self) -> bool:
-        """Tell whether to fetch: the member may get new records, or is owed ones that are settled."""
+        """Tell whether to fetch: the member may get new records, or an at-most-once delivery is ready."""
         session = self._session
         takes = session.willing and session.holder.takes and not self._host.pacer.is_queued(self._wake)
         return (takes and self._live.may_have(session)) or self._live.owes(session)

@@ -47,7 +47,7 @@ class SubscribeService(Service):
         super().__init__(node)
         self._topology, self._settings = node.topology, node.delivery
         self._egress, self._emit = node.egress, node.events
-        # A leader that cannot hand out a partition lets another one lead.
+        # With ``needed``, a leader that cannot repair a damaged row stops, so that another broker leads.
         self._repaired = partial(node.bridge.read_repaired, needed=True)
         self._pipe = LeaderPipe(node.topology.node_id, node.connect)
         self._returning = ReturningMembers(node.store)

@@ -123,7 +123,7 @@ class PublishService(Service):
             self._admission.leave(size)
 
     def _is_critical_request(self, raw: bytes) -> bool:
-        """Tell whether a request that found no capacity may use what is kept for critical records."""
+        """Tell whether a request that found no capacity may use the reserve for critical records."""
         try:
             return self._is_critical(parse_publish(raw).message)
         except HoldfastError:
@@ -136,7 +136,7 @@ class PublishService(Service):
     async def _publish_keyed(
         self, keyed: KeyedPublish, ticket: Ticket, timeout: float, seen: _Observed | None
     ) -> bus_pb2.PublishResponse:
-        """Store the records that are new, and tell the places of those that are not."""
+        """Store the records with new idempotency keys, and report the stored positions of duplicates."""
         maximum = _MAX_KEYED + (_MAX_KEYED >> 3 if ticket.priority is Priority.CRITICAL else 0)
         if self._keyed + keyed.records > maximum:
             raise OverloadedError(f"{self._keyed} records with idempotency keys are in flight; retry")
@@ -357,7 +357,7 @@ class _Observed:
             traces = traced_by_call(context, self.response)
         seconds = time.perf_counter() - self.started
         handled = _handled(self.topic, self.size, seconds, self.reason, self.done, traces)
-        # The topic of repeated records exists, whether anything was stored or not.
+        # Duplicates prove that the topic exists, so it is safe as a label even if nothing was stored.
         return replace(handled, topic=self.topic, repeats=self.repeats) if self.repeats else handled
 
 

@@ -58,7 +58,7 @@ class TopicFacts(Protocol):
 class Prepared(msgspec.Struct, frozen=True):
     """Holds a framed operation, and for plain records the partition of each.
 
-    ``keyed``, when given, takes the place of both.
+    For records with idempotency keys, ``keyed`` replaces ``op`` and ``spread``.
     """
 
     op: bytes
@@ -75,7 +75,10 @@ class Prepared(msgspec.Struct, frozen=True):
 
 
 class Parsed(msgspec.Struct, frozen=True):
-    """Holds a PublishRequest; ``batches``, when given, are those taken out of ``message``."""
+    """Holds a PublishRequest.
+
+    If its batches were parsed by hand, they are in ``batches``, not ``message``.
+    """
 
     message: bus_pb2.PublishRequest
     batches: list[OpenItem] | None = None
@@ -188,7 +191,7 @@ class PublishEncoder:
             raise invalid("record.timestamp_us", "the due time becomes the event time; leave it out")
         largest = min(topic.max_record_bytes or self._limits.max_record_bytes, max_bytes)
         if not record.headers and record.ByteSize() <= min(largest, self._limits.max_key_bytes):
-            # So small a record exceeds no limit.
+            # A record this small cannot exceed any limit.
             return records_pb2.Record(key=record.key, value=record.value)
         headers = [(header.name, header.value) for header in record.headers]
         batch = encode_batch([record.value], [record.key], None, [headers])
@@ -354,7 +357,7 @@ def _batch_keys(request: bus_pb2.PublishRequest, op: log_pb2.Op) -> tuple[list[b
 
 def _check_keyed(request: bus_pb2.PublishRequest, topic: TopicFacts, records: int, *, streamed: bool) -> None:
     if streamed:
-        # A stream's results keep their order, so the second commit that known keys need would delay them all.
+        # Duplicate keys need a second commit, which would delay all later results of the ordered stream.
         raise invalid(
             "idempotency_keys", "a PublishStream does not accept them: send these records with Publish"
         )
@@ -373,7 +376,7 @@ def _check_keyed(request: bus_pb2.PublishRequest, topic: TopicFacts, records: in
 
 
 def add_positions(response: bus_pb2.PublishResponse, spread: list[int]) -> None:
-    """Fill in where each plain record went."""
+    """Add the partition and the offset of each plain record to the response."""
     following = {ack.partition: ack.base_offset for ack in response.acks}
     add = response.positions.add
     for partition in spread:

@@ -23,7 +23,7 @@ from holdfast.rpc.services.publish.reservation import Reservation
 from holdfast.rpc.settings import Limits
 from holdfast.v1 import bus_pb2
 
-#: A message of results is sent before it grows past this many of them.
+#: One response carries at most this many results.
 _RESULTS_PER_MESSAGE = 4096
 #: ``read`` returns this value at the end of the stream. gRPC's type stubs lack it.
 _EOF: Any = grpc.aio.EOF  # type: ignore[attr-defined]
@@ -74,7 +74,7 @@ class Incoming:
         """Read a request, or return None at the end of the stream. The caller then calls ``admit``."""
         # After a refusal the next request may come late: no room is kept for it.
         if self._admission.crowded and flow.refusal is None:
-            # The stream waits for its share first, because a client that awaits answers would waste room.
+            # Wait for the stream's share before reserving, as a client that awaits answers sends nothing.
             await flow.room_for(self._expected, self._admission.share)
             if self._expected:
                 await self._keep_room()
@@ -94,7 +94,7 @@ class Incoming:
         self._admission.resize(self._kept, size)
 
     def give_back(self) -> None:
-        """Keep no more room for a request that is expected."""
+        """Release the capacity that was reserved for the next request, if any."""
         if self._lapse is not None:
             self._lapse.cancel()
             self._lapse = None

@@ -10,7 +10,7 @@ import msgspec
 from holdfast.codec.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2
 
-#: Smaller requests are parsed faster by protobuf, copies and all.
+#: Protobuf parses requests below this size faster, despite its copies.
 OPEN_BYTES = 16 << 10
 
 _BATCHES = 0x1A
@@ -22,7 +22,7 @@ _MAX_PARTITION = (1 << 32) - 1
 
 
 class OpenItem(msgspec.Struct, frozen=True, gc=False):
-    """Holds a PartitionBatch; one that has idempotency keys is left to protobuf."""
+    """Holds a PartitionBatch that was parsed by hand. Batches with idempotency keys never are."""
 
     idempotency_keys: ClassVar[tuple[bytes, ...]] = ()
     partition: int

@@ -1,4 +1,4 @@
-"""Capacity that a publish stream reserves for its next request.
+"""Reserves capacity for the next request of a publish stream.
 
 gRPC delivers only whole messages, so a refused request has already cost its transfer and its memory. After a
 refusal, the broker therefore asks the client to send the size of each large request first. That reservation
@@ -22,7 +22,7 @@ from holdfast.v1 import bus_pb2
 #: How long capacity stays reserved, in seconds. A client that has stopped must not keep others out for long.
 #: A request that arrives later passes the guards like any other request.
 HELD_S = 0.1
-#: A stream is no longer expected to send large requests after so many small ones in a row.
+#: A stream is no longer expected to send large requests after this many small ones in a row.
 SMALL_IN_A_ROW = 16
 
 
