@@ -77,7 +77,7 @@ class NullPoller:
 
 
 class NullResolver:
-    """Replaces PySyncObj's resolver, so that the engine never waits for DNS (fault 24)."""
+    """Replaces PySyncObj's resolver, so that the engine never waits for DNS (fault 24 in cures.py)."""
 
     def setTimeouts(self, cache_time: float, fail_cache_time: float) -> None:
         return

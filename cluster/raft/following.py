@@ -168,4 +168,4 @@ class Following(RaftParts):
         self._stock_receive(follower.node, {"type": "append_entries", "term": term, "commit_index": commit})
 
     def _SyncObj__sendNextNodeIdx(self, *_: object, **__: object) -> None:
-        """Suppress PySyncObj's ack. ``_on_append`` acks only what really matched (fault 1)."""
+        """Suppress PySyncObj's ack. ``_on_append`` acks only what really matched (fault 1 in cures.py)."""

@@ -1,4 +1,4 @@
-"""Checks an inbound append against the log before PySyncObj sees it (faults 1, 3, 12, 21).
+"""Checks an inbound append against the log before PySyncObj sees it (faults 1, 3, 12, 21 in cures.py).
 
 PySyncObj truncates everything after ``prev`` whatever the message holds. It is
 therefore handed an equivalent append that starts where our log really ends, or

@@ -10,7 +10,7 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import StandbyLag
 
-#: At this many marks, the meter drops those that are close to the previous mark relative to their age.
+#: At this many samples of the log's size, they are thinned to gaps of at least a share of their age.
 _MAX_MARKS = 4096
 _SHARE_OF_AGE = 0.02
 

@@ -221,7 +221,7 @@ def append_fault(append: peer_pb2.AppendEntries) -> str | None:
 
 
 def has_foreign_kind(append: peer_pb2.AppendEntries) -> bool:
-    """Tell whether an append has an entry of an unknown kind (faults 14, 15)."""
+    """Tell whether an append has an entry of an unknown kind (faults 14, 15 in cures.py)."""
     return any(entry.kind not in _KINDS for entry in append.entries)
 
 

@@ -1,4 +1,4 @@
-"""Confirms linearizable reads: a leader runs heartbeat rounds, and a follower asks it (fault 20)."""
+"""Confirms linearizable reads: followers ask the leader, which sends heartbeats (fault 20 in cures.py)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tracks read barriers, which find the log index that a linearizable read must see (fault 20).
+"""Tracks read barriers, which find the log index that a linearizable read must see (fault 20 in cures.py).
 
 A leader confirms that it still leads by a round of appends that started after
 the read came; the round's number is echoed in every reply. Followers ask the

@@ -1,4 +1,4 @@
-"""Sends the whole state to a follower whose next entry was trimmed (faults 3, 4, 5, 17, 18, 19).
+"""Sends the whole state to a follower whose next entry was trimmed (faults 3, 4, 5, 17, 18, 19 in cures.py).
 
 The leader reads the state from one read transaction and sends it in chunks,
 each with the snapshot's id, its offset and a CRC, within a window of bytes that
