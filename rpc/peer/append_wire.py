@@ -39,7 +39,12 @@ def append_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> list[b
     first = peer_pb2.AppendEntries(
         prev_index=append.prev_index, prev_term=append.prev_term, commit_index=append.commit_index
     ).SerializeToString()
-    last = peer_pb2.AppendEntries(round=append.round).SerializeToString()
+    last = peer_pb2.AppendEntries(
+        round=append.round,
+        pause_ms=append.pause_ms,
+        standby_index=append.standby_index,
+        quorum_full=append.quorum_full,
+    ).SerializeToString()
     start = peer_pb2.PeerFrame(term=frame.term, boot_id=frame.boot_id).SerializeToString()
     parts: list[bytes] = []
     between = [start, b"\x22", varint(len(first) + size + len(last)), first]

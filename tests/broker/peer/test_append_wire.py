@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,6 +12,11 @@ from holdfast.rpc.peer.framing import FrameDecoder, encode_frame, frame_parts
 from holdfast.v1 import peer_pb2
 
 NUMBERS = st.sampled_from([0, 1, 127, 128, 1 << 40, (1 << 64) - 1])
+VALUES = {
+    FieldDescriptor.TYPE_UINT64: NUMBERS,
+    FieldDescriptor.TYPE_UINT32: st.sampled_from([0, 15, 300]),
+    FieldDescriptor.TYPE_BOOL: st.booleans(),
+}
 COMMANDS = st.sampled_from([b"", b"c", b"d" * 127, b"e" * 4096, b"f" * 20_000])
 ENTRIES = st.lists(st.tuples(NUMBERS, NUMBERS, COMMANDS, st.sampled_from([0, 1, 9])), min_size=1, max_size=4)
 
@@ -21,8 +27,9 @@ def appends(draw: st.DrawFn) -> tuple[peer_pb2.PeerFrame, peer_pb2.PeerFrame, li
     whole = peer_pb2.PeerFrame(term=draw(NUMBERS), boot_id=draw(NUMBERS))
     body = whole.append
     body.SetInParent()
-    body.prev_index, body.prev_term, body.commit_index = draw(NUMBERS), draw(NUMBERS), draw(NUMBERS)
-    body.round = draw(NUMBERS)
+    for field in body.DESCRIPTOR.fields:
+        if field.name != "entries":
+            setattr(body, field.name, draw(VALUES[field.type]))
     commands = []
     for index, term, command, kind in draw(ENTRIES):
         body.entries.add(index=index, term=term, command=command, kind=kind)
