@@ -101,7 +101,8 @@ class Choice(Unit):
 
     def to_wire(self, value: Any) -> Any:
         if not isinstance(value, str) or value not in self.numbers:
-            raise ValueError(f"must be one of {', '.join(self.numbers)}, not {value!r}")
+            *others, last = self.numbers
+            raise ValueError(f"must be {', '.join(others)} or {last}, not {value!r}")
         return self.numbers[value]
 
     def from_wire(self, value: Any) -> Any:
