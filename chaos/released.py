@@ -71,7 +71,7 @@ def _git(*arguments: str) -> bytes:
             ["git", "-C", str(_ROOT), *arguments], env=env, capture_output=True, check=False
         )
     except FileNotFoundError as error:
-        raise MissingReleaseError("git is not installed: released commits come from the history") from error
+        raise MissingReleaseError(f"git {' '.join(arguments)} failed: git is not installed") from error
     if done.returncode:
         why = done.stderr.decode(errors="replace").strip() or "a checkout with its whole history is needed"
         raise MissingReleaseError(f"git {' '.join(arguments)} failed: {why}")
