@@ -107,7 +107,7 @@ sim-sabotages: $(READY) ### the names of the planted bugs that `make sim SABOTAG
 compose-test: $(READY) ### three nodes in containers lose their leader (needs Docker)
 	@$(BIN)/python -m holdfast.chaos.compose_test
 
-soak: $(READY) ## use every feature for MINUTES=30, and check that nothing grows, stops or gets lost
+soak: $(READY) ### use every feature for MINUTES=30, and check that nothing grows, stops or gets lost
 	@$(BIN)/python -m holdfast.chaos.soak $(if $(MINUTES),--minutes $(MINUTES))
 
 clean: ## remove files made by make (brokers' data is kept)
