@@ -11,6 +11,7 @@ import holdfast
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure.search import Search
 from holdfast.errors import FencedError, StaleGroupError
+from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.erasure.job import Erasing
 from holdfast.rpc.runtime.steps import MAX_REFUSALS, Pace, StepDriver
 from holdfast.storage import erasures
@@ -43,6 +44,7 @@ async def test_an_erase_that_is_always_refused_warns_and_pauses(node, monkeypatc
     searches = Mock(side_effect=[Mock(encode=lambda now: REFUSED, chunks=None)] * MAX_REFUSALS)
     monkeypatch.setattr(erasures, "running", lambda reader: [1])
     monkeypatch.setattr(Search, "of_stored", searches)
+    node.add(Archive(node, open_bucket=Mock(), random_bytes=bytes))
     assert await Erasing(node).run() > 0
     assert searches.call_count == MAX_REFUSALS
     assert "erase was postponed: 16 steps in a row were refused" in caplog.text

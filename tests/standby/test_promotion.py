@@ -45,6 +45,8 @@ class Sites(SiteLoss):
         self.cluster.settings = replace(self.cluster.settings, **settings)
         self.found()
         self.process = self.front.process("client")
+        # The garbage collector must not take an open client, whose tasks are still pending.
+        self._clients = []
         self.bus = self.client("n1")
         self.run(self.bus.create_topic("t", partitions=1))
         self.publish(b"a")
@@ -54,7 +56,8 @@ class Sites(SiteLoss):
 
     def client(self, *node_ids, **options):
         options = ClientOptions(trace_context=False, **options)
-        return self.run(self.process.client(options, endpoints=list(map(address_of, node_ids))).start())
+        self._clients.append(self.process.client(options, endpoints=list(map(address_of, node_ids))))
+        return self.run(self._clients[-1].start())
 
     def run(self, work):
         task = self.process.loop.create_task(work)
