@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Mapping
 from contextlib import closing
@@ -73,6 +74,8 @@ def environment_of(broker: BrokerProcess) -> Path:
 
 def own_rss_anon() -> int:
     """This process's own memory: the load generator's, mostly the client library's."""
+    # A closed client leaves reference cycles, and Python seldom collects old ones by itself.
+    gc.collect()
     return _status_bytes(os.getpid(), "RssAnon:")
 
 

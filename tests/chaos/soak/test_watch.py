@@ -1,11 +1,12 @@
 """What is judged of a run, and the page it makes."""
 
 import json
+import weakref
 from pathlib import Path
 from xml.etree import ElementTree
 
 from holdfast.chaos.soak.plot import Mark, Panel, page
-from holdfast.chaos.soak.probe import NodeSample
+from holdfast.chaos.soak.probe import NodeSample, own_rss_anon
 from holdfast.chaos.soak.watch import Watch
 from holdfast.storage.port import Table
 
@@ -86,3 +87,13 @@ def test_samples_are_saved(tmp_path: Path) -> None:
     lines = (tmp_path / "soak.jsonl").read_text().splitlines()
     assert len(lines) == 4 * 360
     assert json.loads(lines[0])["sample"]["rows"]["journal"] == 1000
+
+
+def test_garbage_does_not_count_as_memory_of_the_clients(monkeypatch) -> None:
+    cycle = Watch()
+    cycle.returns.append(cycle)
+    garbage = weakref.ref(cycle)
+    monkeypatch.setattr("holdfast.chaos.soak.probe._status_bytes", lambda *_: int(garbage() is not None))
+    assert own_rss_anon() == 1
+    del cycle
+    assert own_rss_anon() == 0
