@@ -330,7 +330,7 @@ def test_cluster_status_and_digest(holdfast: Holdfast) -> None:
         (["topic", "update", "t"], 2, "nothing to change"),
         (["publish", "t", "x", "y", "--idempotency-key", "k"], 2, "would be dropped as duplicates"),
         (["publish", "t", "--file", "x.txt", "--idempotency-key", "k"], 2, "lines have no fields"),
-        (["topic", "create", "t", "-p", "0"], 2, "greater than or equal to 1"),
+        (["topic", "create", "t", "-p", "0"], 2, "1 to 1024 are allowed"),
         (["consume", "t", "-g", "g", "--from", "7"], 2, "a group starts at"),
         (["replay", "t", "-e", "nonsense"], 2, "'nonsense' is not host:port"),
         (["serve", "--set", "raft.hartbeat_ms=5"], 1, "did you mean raft.heartbeat_ms?"),

@@ -174,8 +174,10 @@ async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
 async def test_a_table_that_fills(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await watched.stays(10, some("holdfast_storage_writable", 1))
-        for first in range(0, 800, 50):
-            await asyncio.gather(*(bus.create_topic(f"t{first + n}", partitions=1) for n in range(50)))
+        # A secure cluster also has the topic of its audit trail.
+        while (count := len(await bus.topics())) < 800:
+            numbers = range(count, min(count + 50, 800))
+            await asyncio.gather(*(bus.create_topic(f"t{number}", partitions=1) for number in numbers))
         await watched.stays(6, some("holdfast_limit_used", 0.8))
         found = {each.title: each.advice for each in (await check_up(bus, limit=5)).findings}
         assert found["The cluster has 800 of at most 1,000 topics"] == "Delete unused topics."
