@@ -11,9 +11,9 @@ from tests.apply.kit import apply
 def worker(folder, line, **options):
     """Return a client with a handler, and a file that gives the handler's group one more line."""
     file = folder / "bus.toml"
-    file.write_text(f'[topics.jobs]\n[groups.work]\ntopics = "jobs"\n{line}')
+    file.write_text(f'[topics.chores]\n[groups.work]\ntopics = "chores"\n{line}')
     client = holdfast.connect("127.0.0.1:1")
-    client.subscriber("jobs", group="work", **options)(handle)
+    client.subscriber("chores", group="work", **options)(handle)
     return client, file
 
 
@@ -38,9 +38,9 @@ async def test_a_worker_that_differs_from_the_file_stops_and_names_the_cure(tmp_
 
 async def test_a_handler_with_another_filter_waits_while_the_other_groups_run(tmp_path, caplog):
     client, file = worker(tmp_path, 'where = "json.n > 1"', where="json.n > 2")
-    client.subscriber("jobs", group="other")(handle)
+    client.subscriber("chores", group="other")(handle)
     async with TestBus(client, setup=file) as test:
-        await test.publish("jobs", {"n": 3})
+        await test.publish("chores", {"n": 3})
         await test.advance(1)
         assert (test.attempts("work"), test.attempts("other")) == ([], [1])
         assert "gets no records" in caplog.text
@@ -51,6 +51,6 @@ async def test_a_running_handler_uses_the_new_filter_of_the_file(tmp_path):
     async with TestBus(client, setup=file) as test:
         await test.advance(1)  # The handler joins its group.
         await apply(client, 'groups.work.where = "json.n == 0"')
-        await test.publish("jobs", {"n": 0})
+        await test.publish("chores", {"n": 0})
         await test.advance(5)
         assert test.attempts("work") == [1]

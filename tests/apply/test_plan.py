@@ -27,22 +27,24 @@ async def problems(bus, text):
 
 
 async def test_a_second_run_changes_nothing_in_any_spelling_or_encoding(bus):
-    text = EXAMPLE.replace("30d", "720 hours").replace("30 2 *", "30  2 *").replace('["orders"]', '"orders"')
+    text = (
+        EXAMPLE.replace("30d", "720 hours").replace("30 2 *", "30  2 *").replace('["rentals"]', '"rentals"')
+    )
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         assert await planned(bus, text.replace("\n", "\r\n").encode(encoding)) == []
 
 
 async def test_what_the_file_does_not_name_stays(bus):
-    await bus.pause_schedule("nightly")
+    await bus.pause_schedule("stocktake")
     before, _ = await exported(bus)
     text = """
-        topics.orders.priority = "bulk"
-        schemas.orders.mode = "warn"
-        groups.billing.jitter = 0.5
-        routes.big.new_key = "json.id"
-        schedules.nightly.key = "k"
+        topics.rentals.priority = "bulk"
+        schemas.rentals.mode = "warn"
+        groups.dunning.jitter = 0.5
+        routes.bulk.new_key = "json.id"
+        schedules.stocktake.key = "k"
         quotas.shop.streams = 3
-        grants.shop.consume = ["jobs"]
+        grants.shop.consume = ["chores"]
         grants.shop.publish = []"""
     await apply(bus, text)
     added = [line.split(".", 2)[2] for line in text.splitlines()[1:-1]]
@@ -50,26 +52,28 @@ async def test_what_the_file_does_not_name_stays(bus):
 
 
 async def test_options_can_be_turned_off_or_replaced(bus):
-    await apply(bus, 'topics.orders.retention="none"\nroutes.big.where="none"\nschedules.nightly.every="1h"')
-    assert (await bus.topic("orders")).retention_ms == 0
-    assert (await bus.route("big")).where is None
-    assert (await bus.schedule("nightly")).every == 3600
+    await apply(
+        bus, 'topics.rentals.retention="none"\nroutes.bulk.where="none"\nschedules.stocktake.every="1h"'
+    )
+    assert (await bus.topic("rentals")).retention_ms == 0
+    assert (await bus.route("bulk")).where is None
+    assert (await bus.schedule("stocktake")).every == 3600
 
 
 async def test_turning_off_the_last_limit_of_a_quota_names_the_command_that_removes_it(bus):
-    await bus.set_quota("*", "jobs", requests_per_second=5)
-    text = 'quotas.shop.bytes_per_second = "none"\nquotas."*".topics.jobs.requests_per_second = "none"'
+    await bus.set_quota("*", "chores", requests_per_second=5)
+    text = 'quotas.shop.bytes_per_second = "none"\nquotas."*".topics.chores.requests_per_second = "none"'
     commands = [problem.partition("run: ")[2] for problem in await problems(bus, text)]
-    assert commands == ["holdfast quota remove shop", "holdfast quota remove '*' --topic=jobs"]
+    assert commands == ["holdfast quota remove shop", "holdfast quota remove '*' --topic=chores"]
 
 
 async def test_all_mistakes_are_reported_at_once_with_their_lines(bus):
     lines = [
         ("[topics.fine]", ""),
         ("[topic.a]", "topic: unknown section; did you mean topics?"),
-        ("[topics.eu.orders]", '[topics."eu.orders"]'),
-        ("[topics.orders]", ""),
-        ('retension = """', "topics.orders.retension: unknown key; did you mean retention?"),
+        ("[topics.eu.rentals]", '[topics."eu.rentals"]'),
+        ("[topics.rentals]", ""),
+        ('retension = """', "topics.rentals.retension: unknown key; did you mean retention?"),
         ('partitions = 1"""', ""),
         ("compact_after = 7", "not a duration"),
         ("partitions = 2", "repartitioning"),
@@ -77,24 +81,24 @@ async def test_all_mistakes_are_reported_at_once_with_their_lines(bus):
         ('archive_after = "1d"', ""),
         ("[groups.of_a_refused_topic]", ""),
         ('topics = ["old"]', ""),
-        ("[groups.billing]", ""),
+        ("[groups.dunning]", ""),
         ('ordering = "none"', "holdfast group delete"),
         ("[groups.new]", ""),
         ('topics = ["ordres"]', "neither the file nor the cluster has a topic 'ordres'"),
         ('start = "-1h"', "holdfast group seek"),
-        ("[routes.big]", ""),
-        ('where = "json.cents >"', "routes.big.where"),
+        ("[routes.bulk]", ""),
+        ('where = "json.cents >"', "routes.bulk.where"),
         ("[routes.half]", "topics is missing"),
         ("[routes.back]", ""),
-        ('topics = "orders.big"', ""),
-        ('to = "orders"', "circle"),
-        ("[schedules.nightly]", ""),
-        ('cron = "61 * * * *"', "schedules.nightly.cron"),
-        ("[schemas.orders]", "holdfast schema set orders FILE --force"),
+        ('topics = "rentals.bulk"', ""),
+        ('to = "rentals"', "circle"),
+        ("[schedules.stocktake]", ""),
+        ('cron = "61 * * * *"', "schedules.stocktake.cron"),
+        ("[schemas.rentals]", "holdfast schema set rentals FILE --force"),
         ("""document = '{"type": "string"}'""", ""),
-        ("[schemas.jobs]", ""),
+        ("[schemas.chores]", ""),
         ('file = "absent.json"', "absent.json"),
-        ("[quotas.shop.topics.orders]", ""),
+        ("[quotas.shop.topics.rentals]", ""),
         ("streams = 1", "for all topics"),
         ("[[grants]]", "[grants.NAME]"),
     ]
@@ -111,7 +115,7 @@ async def test_a_file_that_is_not_toml_is_reported_with_its_line(bus):
 
 
 async def test_an_earlier_schema_does_not_pass_for_applied(bus):
-    await bus.set_schema("orders", {"type": "object", "required": ["cents"], "title": "Order"})
+    await bus.set_schema("rentals", {"type": "object", "required": ["cents"], "title": "Order"})
     assert "earlier version" in (await problems(bus, EXAMPLE))[0]
 
 
@@ -125,26 +129,26 @@ async def test_a_lower_feature_level_refuses_before_anything_changes():
 
 
 async def test_only_changes_that_remove_or_skip_records_warn(bus):
-    await bus.publish("jobs", b"1")
-    await apply(bus, 'topics.jobs = {compact_after = "1h", idempotency_ttl = "1h"}')
+    await bus.publish("chores", b"1")
+    await apply(bus, 'topics.chores = {compact_after = "1h", idempotency_ttl = "1h"}')
     for text, warning in {
-        'topics.orders.retention = "1d"': "removes old",
-        'topics.orders.retention = "90d"': "",
-        'topics.orders.retention = "0s"': "forever",
+        'topics.rentals.retention = "1d"': "removes old",
+        'topics.rentals.retention = "90d"': "",
+        'topics.rentals.retention = "0s"': "forever",
         'topics.new.retention = "1d"': "",
-        'topics."orders.big".retention_size = "1GB"': "removes old",
-        'topics.orders.compact_after = "1d"': "later record",
-        'topics.jobs.tombstone_ttl = "1h"': "miss deletions",
-        'topics.jobs.idempotency_ttl = "1m"': "forgets",
-        'groups.billing.topics = ["jobs"]': "stops reading",
-        'groups.billing.topics = ["jobs", "orders"]': "",
-        'groups.billing.where = "json.a == 1"': "skips",
-        'groups.billing.start = "latest"': "skips",
-        'routes.big.where = "json.a == 1"': "skips",
-        'routes.big.topics = ["orders", "j*"]': "that jobs already has",
-        'routes.new = {topics = "jobs", to = "orders.big"}': "that jobs already has",
-        'routes.new = {topics = "jobs", to = "orders.big", start = "earliest"}': "",
-        """schemas.orders.document = '{"type": "object"}'""": "deploy consumers before",
+        'topics."rentals.bulk".retention_size = "1GB"': "removes old",
+        'topics.rentals.compact_after = "1d"': "later record",
+        'topics.chores.tombstone_ttl = "1h"': "miss deletions",
+        'topics.chores.idempotency_ttl = "1m"': "forgets",
+        'groups.dunning.topics = ["chores"]': "stops reading",
+        'groups.dunning.topics = ["chores", "rentals"]': "",
+        'groups.dunning.where = "json.a == 1"': "skips",
+        'groups.dunning.start = "latest"': "skips",
+        'routes.bulk.where = "json.a == 1"': "skips",
+        'routes.bulk.topics = ["rentals", "c*"]': "that chores already has",
+        'routes.new = {topics = "chores", to = "rentals.bulk"}': "that chores already has",
+        'routes.new = {topics = "chores", to = "rentals.bulk", start = "earliest"}': "",
+        """schemas.rentals.document = '{"type": "object"}'""": "deploy consumers before",
     }.items():
         (change,) = await planned(bus, text)
         assert bool(change.warnings) == bool(warning), text
@@ -153,21 +157,21 @@ async def test_only_changes_that_remove_or_skip_records_warn(bus):
 
 async def test_a_change_waits_for_the_changes_that_it_depends_on(bus):
     text = """
-        schemas.jobs.document = '{"type": "object"}'
-        schedules.nightly.value = "{}"
+        schemas.chores.document = '{"type": "object"}'
+        schedules.stocktake.value = "{}"
         routes.first = {topics = "a", to = "b"}
         routes.second = {topics = "b", to = "c"}
         topics = {a = {}, b = {}, c = {}}"""
     order = [change.keys[1] for change in await apply(bus, text)]
-    assert order == ["a", "b", "c", "second", "first", "nightly", "jobs"]
+    assert order == ["a", "b", "c", "second", "first", "stocktake", "chores"]
 
 
 async def test_a_plan_is_refused_once_its_warnings_may_be_out_of_date(bus):
-    changes = await planned(bus, 'topics.orders.retention = "60d"')
-    await bus.change_topic("orders", retention_ms=0)
+    changes = await planned(bus, 'topics.rentals.retention = "60d"')
+    await bus.change_topic("rentals", retention_ms=0)
     with pytest.raises(FailedPreconditionError, match="in the meantime"):
         await plan.make(bus, changes, print)
-    assert (await bus.topic("orders")).retention_ms == 0
+    assert (await bus.topic("rentals")).retention_ms == 0
 
 
 class Interrupted:
@@ -194,7 +198,7 @@ async def test_a_run_that_is_interrupted_at_any_step_can_be_repeated():
     results = set()
     for writes in itertools.count(1):
         async with empty_cluster() as bus:
-            await bus.create_topic("orders", partitions=6)
+            await bus.create_topic("rentals", partitions=6)
             try:
                 await apply(Interrupted(bus, writes), text)
             except UnavailableError:
@@ -208,20 +212,20 @@ async def test_a_run_that_is_interrupted_at_any_step_can_be_repeated():
 
 async def test_the_file_sets_up_a_test_bus_where_a_handler_wins_for_its_own_options(tmp_path):
     text = EXAMPLE.replace("attempts", 'ack_timeout = "1m"\nattempts')
-    (tmp_path / "big.yaml").write_text("type: object")
-    more = '[schemas."orders.big"]\nfile = "big.yaml"\n[topics.old]\narchive_after = "1d"'
+    (tmp_path / "bulk.yaml").write_text("type: object")
+    more = '[schemas."rentals.bulk"]\nfile = "bulk.yaml"\n[topics.old]\narchive_after = "1d"'
     (tmp_path / "bus.toml").write_text(text + more)
     client = holdfast.connect("127.0.0.1:1")
 
-    @client.subscriber("orders", group="billing", ordering="key", ack_timeout=10)
+    @client.subscriber("rentals", group="dunning", ordering="key", ack_timeout=10)
     async def bill(record: holdfast.Record) -> None:
         raise RuntimeError
 
     async with TestBus(client, setup=tmp_path / "bus.toml") as test:
-        await test.publish("orders", {"cents": 10_000})
+        await test.publish("rentals", {"cents": 10_000})
         await test.advance(60)
-        assert test.attempts("billing") == [1, 2, 3, 4, 5]
-        assert len(test.records("orders.big")) == len(test.dead_letters("orders.dead")) == 1
-        assert (await test.schema("orders.big")).document == {"type": "object"}
+        assert test.attempts("dunning") == [1, 2, 3, 4, 5]
+        assert len(test.records("rentals.bulk")) == len(test.dead_letters("rentals.dead")) == 1
+        assert (await test.schema("rentals.bulk")).document == {"type": "object"}
         (change,) = await planned(client, text)
         assert change.before == change.after | {"ack_timeout": "10s"}

@@ -23,7 +23,7 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
             assert run(["apply", *map(str, arguments), "--endpoint", address]) == status
             return capsys.readouterr()
 
-        assert "create topics.orders\n  + partitions = 6" in command(1, file, "--check", "--yes").out
+        assert "create topics.rentals\n  + partitions = 6" in command(1, file, "--check", "--yes").out
         assert "add --yes" in command(2, file).err
         monkeypatch.setattr("sys.stdin.isatty", lambda: True)
         monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
@@ -38,7 +38,7 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
         command(2, tmp_path / "absent.toml", "--check")
         assert command(0, file, "--check").err == ""
         file.write_text("grants.shop.publish = []")
-        assert "holdfast auth disallow shop publish orders" in command(0, file).err
+        assert "holdfast auth disallow shop publish rentals" in command(0, file).err
         file.write_text("")
         assert "no entries" in command(0, file, "--check").err
         file.write_text("[topics.a]\nx = 1\ny = 2")
@@ -49,26 +49,25 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
 async def test_a_team_needs_grants_only_for_its_own_names(tmp_path):
     async with secured(tmp_path) as cluster:
         await apply(cluster.admin, EXAMPLE + '[topics."holdfast.audit"]\nretention = "90d"')
-        team = await cluster.as_("team", "manage team*", "consume topic:orders", "publish jobs")
-        own = (
-            '[topics.team]\n[groups.team]\ntopics = "orders"\n[routes.team]\ntopics = "orders"\nto = "team"\n'
-        )
+        team = await cluster.as_("team", "manage team*", "consume topic:rentals", "publish chores")
+        own = '[topics.team]\n[groups.team]\ntopics = "rentals"\n'
+        own += '[routes.team]\ntopics = "rentals"\nto = "team"\n'
         for other, problem in {
-            '[topics.orders]\nretention = "1d"': "manage",
-            '[topics."orders.big"]': "orders.big",
-            '[groups.team2]\ntopics = "jobs"': "consume",
-            '[routes.team2]\ntopics = "orders"\nto = "jobs"': "manage",
-            '[schedules.nightly]\nvalue = "report"': "grant to consume jobs",
+            '[topics.rentals]\nretention = "1d"': "manage",
+            '[topics."rentals.bulk"]': "rentals.bulk",
+            '[groups.team2]\ntopics = "chores"': "consume",
+            '[routes.team2]\ntopics = "rentals"\nto = "chores"': "manage",
+            '[schedules.stocktake]\nvalue = "report"': "grant to consume chores",
             '[schedules.own]\ntopic = "team"\nevery = "1h"\nvalue = "x"': "may not consume",
             '[grants.team]\nmanage = "*"': "grants: ",
         }.items():
             with pytest.raises(ConfigurationError, match=f"bus.toml:7: .*{problem}"):
                 await apply(team, own + other)
-        assert len(await planned(team, 'topics.orders.retention = "1d"', authorise=False)) == 1
+        assert len(await planned(team, 'topics.rentals.retention = "1d"', authorise=False)) == 1
         assert len(await apply(team, own)) == 3
         text, notes = await exported(team)
         assert "report" not in text
-        for omitted in ("the quotas", "the grants", "schedules.nightly"):
+        for omitted in ("the quotas", "the grants", "schedules.stocktake"):
             assert f"left out {omitted}" in " ".join(notes)
 
 
@@ -77,23 +76,23 @@ async def test_the_name_of_a_hidden_route_or_schedule_is_refused_before_anything
         await apply(cluster.admin, EXAMPLE)
         team = await cluster.as_("team", "manage team*", "consume team*")
         text = """topics = {team1 = {}, team2 = {}}
-            routes.big = {topics = "team1", to = "team2"}
-            schedules.nightly = {topic = "team1", every = "1h", value = "x"}"""
+            routes.bulk = {topics = "team1", to = "team2"}
+            schedules.stocktake = {topic = "team1", every = "1h", value = "x"}"""
         with pytest.raises(ConfigurationError, match=r":2: .* name is in use.*\n.*:3: .* name is in use"):
             await apply(team, text)
-        renamed = text.replace("big", "own").replace("nightly", "own")
+        renamed = text.replace("bulk", "own").replace("stocktake", "own")
         assert len(await apply(team, renamed)) == 4
         assert await planned(team, renamed) == []
 
 
 async def test_the_file_wins_over_a_worker_that_may_not_manage_its_group(tmp_path, caplog):
-    text = 'topics.jobs = {}\ngroups.work = {topics = "jobs", ack_timeout = "1m"}'
+    text = 'topics.chores = {}\ngroups.work = {topics = "chores", ack_timeout = "1m"}'
     async with secured(tmp_path) as cluster:
         await apply(cluster.admin, text)
-        await cluster.admin.publish("jobs", b"1")
+        await cluster.admin.publish("chores", b"1")
         worker = await cluster.as_("worker", "consume *")
 
-        @worker.subscriber("jobs", group="work", ack_timeout=10)
+        @worker.subscriber("chores", group="work", ack_timeout=10)
         async def work(value: bytes) -> None:
             worker.stop()
 
