@@ -20,9 +20,13 @@ logger = logging.getLogger("holdfast.rpc.malloc")
 _M_TRIM_THRESHOLD = -1
 _M_TOP_PAD = -2
 _M_MMAP_THRESHOLD = -3
+_M_ARENA_MAX = -8
 
-#: Free memory at the top of the heap that is kept, in bytes. One arena for all threads saves nothing more.
+#: Free memory at the top of the heap that is kept, in bytes.
 KEEP_BYTES = 32 << 20
+#: All threads share one heap. Otherwise each keeps its own peak, and memory rises for hours as work moves
+#: between threads. The interpreter's lock already lets few threads allocate at once.
+_ARENAS = 1
 #: Larger blocks still come straight from the kernel and go back to it.
 MMAP_BYTES = 16 << 20
 #: More free memory than this anywhere in the heap is given back.
@@ -71,7 +75,12 @@ def keep_freed_memory() -> bool:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
-    wanted = ((_M_MMAP_THRESHOLD, MMAP_BYTES), (_M_TRIM_THRESHOLD, KEEP_BYTES), (_M_TOP_PAD, 1 << 20))
+    wanted = (
+        (_M_MMAP_THRESHOLD, MMAP_BYTES),
+        (_M_TRIM_THRESHOLD, KEEP_BYTES),
+        (_M_TOP_PAD, 1 << 20),
+        (_M_ARENA_MAX, _ARENAS),
+    )
     applied = [bool(mallopt(option, value)) for option, value in wanted]
     if not all(applied):
         logger.debug("mallopt refused a setting: %s", applied)
