@@ -18,6 +18,7 @@ from holdfast.client.transport.history import KnownHistory
 from holdfast.client.transport.link import Channel, Link
 from holdfast.client.transport.stored import ReplayMessage, parse_replay
 from holdfast.client.transport.trust import TrustCheck, explain_refusal, is_about_trust
+from holdfast.client.transport.unary import response_of
 from holdfast.errors import HistoryChangedError, HoldfastError, UnauthenticatedError, UnavailableError
 from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, topics_pb2
 
@@ -144,7 +145,7 @@ class Endpoint:
         version = self._credentials.version
         channel.calls += 1
         try:
-            response: _Response = await call(request, timeout=timeout, **self._call_options())
+            response: _Response = await response_of(call(request, timeout=timeout, **self._call_options()))
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if (self.closed and not self.dropped) or task is None or task.cancelling():

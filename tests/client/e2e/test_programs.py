@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import subprocess
 import sys
 from collections.abc import Callable
@@ -256,6 +257,36 @@ for _ in range(20):
     assert threading.active_count() == 1, threading.enumerate()
 """)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(ctypes.CDLL(None), "mallinfo2"), reason="glibc counts the native memory")
+def test_cancelled_calls_leak_no_native_memory(program: Program) -> None:
+    done = program("""
+import ctypes, gc
+from holdfast.rpc.process.malloc import _Mallinfo2
+mallinfo = ctypes.CDLL(None).mallinfo2
+mallinfo.restype = _Mallinfo2
+async def used_after(bus, calls):
+    for _ in range(calls // 10):
+        waiting = [asyncio.create_task(bus.receive("cancelled", wait=20)) for _ in range(10)]
+        await bus.topic("cancelled")
+        assert all(task.cancel() for task in waiting)
+        await asyncio.wait(waiting)
+    gc.collect()
+    return mallinfo().uordblks
+async def main():
+    async with holdfast.connect(A) as bus:
+        await bus.create_topic("cancelled")
+        definition = holdfast.GroupDefinition(topics=["cancelled"], ordering="none")
+        await bus.receive("cancelled", wait=0, definition=definition)
+        used = [await used_after(bus, 300) for _ in range(6)]
+    # The median ignores the steps in which gRPC starts a thread or enlarges a buffer.
+    print(sorted(after - before for before, after in zip(used, used[1:]))[2] // 300)
+asyncio.run(main())
+""")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert int(done.stdout) < 500
 
 
 @pytest.mark.slow
