@@ -28,10 +28,11 @@ _MARKS = (
 _FOREIGN = (
     (b"PK\x03\x04", "an Excel workbook or a zip archive: save the sheet as CSV, or unpack it"),
     (b"\xd0\xcf\x11\xe0", "an old Excel workbook: save the sheet as CSV"),
-    (b"PAR1", "a Parquet file: write it as NDJSON or CSV"),
+    # Text can begin with PAR1 too. In Parquet, a Thrift structure with an integer as its first field follows.
+    (b"PAR1\x15", "a Parquet file: write it as NDJSON or CSV"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd: pipe it in, zstd -dc FILE | holdfast ..."),
 )
-_LONGEST_MARK = 4
+_LONGEST_MARK = 5
 _BUFFER = 1 << 16
 _UNREADABLE = "\udcff"
 _MARK_ERRORS = "holdfast.mark"

@@ -7,6 +7,7 @@ import io
 import json
 
 import httpx
+import pyarrow.parquet
 import pytest
 
 import holdfast
@@ -74,6 +75,14 @@ async def test_a_line_that_is_not_json_is_stored_and_named(http, bus):
     assert (answer["count"], answer["not_json"]) == (6, [3, 4, 6, 7])
     assert "not_json" not in ok(await http.post(URL, content=b'[{"a": 1}]', headers=NDJSON))
     assert [record.value for record in await stored(bus)] == [*filter(None, lines), b'[{"a": 1}]']
+
+
+async def test_a_line_may_begin_like_a_parquet_file(http):
+    answer = ok(await http.post(URL, content=b"PAR1-web restarted\n1", headers=NDJSON))
+    assert (answer["count"], answer["not_json"]) == (2, [1])
+    for rows in ([], [{"id": 1}]):
+        pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows), file := io.BytesIO())
+        assert "a Parquet file" in (await http.post(URL, content=file.getvalue(), headers=NDJSON)).text
 
 
 async def test_an_empty_answer_names_the_first_lines_that_are_not_json(http):
