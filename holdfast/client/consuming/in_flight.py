@@ -18,8 +18,9 @@ from holdfast.v1 import bus_pb2
 #: (topic, partition)
 Place = tuple[str, int]
 
-#: These getters return a record's (topic, partition) and its offset.
+#: These getters return a record's (topic, partition), its partition and its offset.
 _PLACE = itemgetter(0, 1)
+_PARTITION = itemgetter(1)
 _OFFSET = itemgetter(2)
 
 #: The maximum number of nacks, releases or extensions in one Settle.
@@ -385,7 +386,8 @@ class InFlightRecords:
 
     def ack_all(self, records: Iterable[Record]) -> None:
         """Acknowledge records in the order in which they were handled, many of one partition at once."""
-        for place, some in groupby(records, _PLACE):
+        # A handler takes its partitions in turns. The sort is stable, so each partition keeps its order.
+        for place, some in groupby(sorted(records, key=_PARTITION), _PLACE):
             offsets = list(map(_OFFSET, some))
             slot = self.by_place.get(place)
             values = [] if slot is None else list(map(slot.open.pop, offsets, repeat(None)))

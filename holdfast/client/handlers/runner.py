@@ -356,10 +356,11 @@ class Runner:
         """
         for decision in decisions:
             match decision:
-                case Settle(record, verdict):
-                    self._tell(record, verdict)
-                case Begin(job):
-                    self._begin(job)
+                # These two cases run for every record, and a pattern that captures fields is slow.
+                case Settle():
+                    self._tell(decision.record, decision.verdict)
+                case Begin():
+                    self._begin(decision.job)
                 case Cancel(job):
                     task = self._at.get(job)
                     if task is not None:

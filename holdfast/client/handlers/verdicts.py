@@ -95,8 +95,10 @@ class Verdicts:
 
     def possible(self, record: Record, verdict: Verdict, out: list[Decision]) -> Verdict:
         """Adapt a verdict to the group: ack if at most once; park a reject without a dead-letter topic."""
+        if verdict.outcome is Outcome.ACK:
+            return verdict
         place = format_place(record.topic, record.partition, record.offset)
-        if self._options.settled_before and verdict.outcome is not Outcome.ACK:
+        if self._options.settled_before:
             out.append(gone(place, verdict, record))
             return DONE
         if verdict.outcome is Outcome.REJECT and self.policy.dead_letter is None:
