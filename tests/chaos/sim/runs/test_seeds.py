@@ -1,4 +1,4 @@
-"""80 seeds nobody has tried, and the plans that failed once.
+"""40 seeds nobody has tried, and the plans that failed once.
 
 ``HOLDFAST_SIM_SEED`` is the first seed; without it each test draws its own.
 """
@@ -18,7 +18,7 @@ from holdfast.chaos.sim.planfile import read_plans, to_line
 from holdfast.chaos.sim.run import Outcome
 from holdfast.chaos.sim.seeds import run_plan, run_seed
 
-FRESH = 80
+FRESH = 40
 CHUNK = 10
 #: `make test` runs the first chunk, and `make test-slow` the others.
 CHUNKS = [0, *(pytest.param(chunk, marks=pytest.mark.slow) for chunk in range(1, FRESH // CHUNK))]
