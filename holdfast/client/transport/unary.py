@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-#: gRPC ends a cancelled call at once. This bound only keeps a fault of gRPC from blocking the caller.
-_END_SECONDS = 1.0
+#: gRPC ends a cancelled call at once, unless its request is stuck in a full socket. Then the caller goes on.
+_END_SECONDS = 0.05
 
 
 async def response_of(call: Any) -> Any:
@@ -22,6 +22,9 @@ async def response_of(call: Any) -> Any:
             await asyncio.wait([task])
         except asyncio.CancelledError:
             cancel("the client has cancelled the call")
-            await asyncio.wait([task], timeout=_END_SECONDS)
+            try:
+                await asyncio.wait([task], timeout=_END_SECONDS)
+            finally:
+                task.cancel()
             raise
     return await call
