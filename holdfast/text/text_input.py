@@ -159,4 +159,4 @@ class _Counted(io.RawIOBase):
 
 def _may_be_mark(data: bytes) -> bool:
     known = [mark for mark, _ in (*_MARKS, *_FOREIGN)] + [_GZIP]
-    return data[1:2] == b"\0" or any(mark.startswith(data) for mark in known)
+    return (len(data) < 4 and data[1:2] == b"\0") or any(mark.startswith(data) for mark in known)
