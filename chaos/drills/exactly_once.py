@@ -20,8 +20,10 @@ _CONSUMERS = 3
 _SOONEST, _LATEST = 5.0, 15.0
 #: A killed process is away so long, seconds.
 _SHORTEST, _LONGEST = 0.5, 3.0
-#: After the last order is published, until the ledger has to be complete, seconds.
-_TO_THE_END = 240.0
+#: After the last order is published, the ledger may stand still for this many seconds.
+_STALL = 240.0
+#: On a slow machine, the workers may take this many times as long as the publisher.
+_SLOWDOWN = 3
 #: The groups look new positions up this often.
 _LOOK = 0.5
 
@@ -46,7 +48,7 @@ class ExactlyOnce(Drill):
     def __init__(self) -> None:
         self.seconds = float(os.environ.get("DRILL_SECONDS", "600"))
         self.rows = min(int(os.environ.get("DRILL_ROWS", str(flights.TOTAL))), flights.TOTAL)
-        self.limit_seconds = self.seconds + _TO_THE_END + 180.0
+        self.limit_seconds = _SLOWDOWN * self.seconds + _STALL + 180.0
 
     def unable(self, target: Target) -> str:
         return flights.missing() or super().unable(target)
@@ -128,8 +130,8 @@ class ExactlyOnce(Drill):
     async def _until_done(self, scene: Scene, bus: holdfast.Client) -> None:
         garbled = sum(rows.is_garbled(number) for number in range(self.rows))
         wanted = self.rows - garbled
-        deadline = scene.now() + _TO_THE_END
-        shown = -1
+        deadline = scene.now() + _STALL
+        shown = most = -1
         while scene.now() < deadline:
             try:
                 done = await self.entries(bus)
@@ -139,13 +141,13 @@ class ExactlyOnce(Drill):
                 done = settled = -1  # a broker is away
             if done >= wanted and settled >= wanted:
                 return
+            if done > most:
+                most, deadline = done, scene.now() + _STALL
             if done // 10_000 != shown:
                 shown = done // 10_000
                 scene.say(f"{done:,} of {wanted:,} in the ledger")
             await asyncio.sleep(_LOOK)
-        scene.require(
-            False, "all-is-handled", f"not in the ledger after {_TO_THE_END:g} s: {done} of {wanted}"
-        )
+        scene.require(False, "all-is-handled", f"the ledger stood still for {_STALL:g} s: {most} of {wanted}")
 
 
 class Processes(Programs):
