@@ -17,7 +17,8 @@ from tests.support.waiting import eventually
 
 from .test_backup import running
 
-YEAR = timedelta(days=365)
+# With --secure, a jump of a year would let the certificates expire.
+MONTH = timedelta(days=30)
 
 
 class WrongClock(SystemClock):
@@ -41,8 +42,8 @@ async def before_a_jump(tmp_path):
             yield bus, clock
 
 
-async def publish_a_year_ahead(bus, clock):
-    clock.ahead = YEAR
+async def publish_a_month_ahead(bus, clock):
+    clock.ahead = MONTH
     await bus.publish("t", b"ahead")
     clock.ahead = timedelta()
 
@@ -76,7 +77,7 @@ async def test_a_restore_to_a_time_after_a_rewind_has_all_records_up_to_that_tim
     async with before_a_jump(tmp_path) as (bus, clock):
         if not new_file:
             await bus.create_topic("other")
-        await publish_a_year_ahead(bus, clock)
+        await publish_a_month_ahead(bus, clock)
         await bus.rewind_clock()
         wanted = await publish_twice(bus)
         await bus.backup(tmp_path / "backup")
@@ -85,7 +86,7 @@ async def test_a_restore_to_a_time_after_a_rewind_has_all_records_up_to_that_tim
 
 async def test_a_restore_to_a_time_works_if_the_first_backup_was_taken_before_a_rewind(tmp_path):
     async with before_a_jump(tmp_path) as (bus, clock):
-        await publish_a_year_ahead(bus, clock)
+        await publish_a_month_ahead(bus, clock)
         await bus.backup(tmp_path / "second")
         await bus.rewind_clock()
         wanted = await publish_twice(bus)
@@ -106,7 +107,7 @@ async def test_a_later_file_without_times_does_not_move_a_restore(tmp_path):
 @pytest.mark.parametrize("rewound", [False, True])
 async def test_a_restored_cluster_continues_the_clock_of_its_log(tmp_path, rewound, full):
     async with before_a_jump(tmp_path) as (bus, clock):
-        await publish_a_year_ahead(bus, clock)
+        await publish_a_month_ahead(bus, clock)
         await bus.backup(tmp_path / "backup")
         if rewound:
             await bus.rewind_clock()
@@ -114,4 +115,4 @@ async def test_a_restored_cluster_continues_the_clock_of_its_log(tmp_path, rewou
         await bus.backup(tmp_path / "backup", full=full)
     restore(tmp_path / "backup", tmp_path / "restored")
     _, new = await restored_records(tmp_path / "restored")
-    assert (new.append_time > datetime.now(UTC) + YEAR / 2) is not rewound
+    assert (new.append_time > datetime.now(UTC) + MONTH / 2) is not rewound

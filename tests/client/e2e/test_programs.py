@@ -180,6 +180,7 @@ asyncio.run(main())
 
 @pytest.mark.slow
 @pytest.mark.parametrize("imports", ["holdfast.client, grpc", "grpc, holdfast.client"])
+@pytest.mark.not_with_secure("the other library's channel has no certificate")
 def test_forks_can_use_the_channel_of_another_library(program: Program, imports: str) -> None:
     done = program(f"""
 import {imports}, signal
