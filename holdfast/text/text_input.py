@@ -32,7 +32,8 @@ _FOREIGN = (
     (b"PAR1\x15", "a Parquet file: write it as NDJSON or CSV"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd: pipe it in, zstd -dc FILE | holdfast ..."),
 )
-_LONGEST_MARK = 5
+_KNOWN_MARKS = (_GZIP, *(mark for mark, _ in (*_MARKS, *_FOREIGN)))
+_LONGEST_MARK = max(map(len, _KNOWN_MARKS))
 _BUFFER = 1 << 16
 _UNREADABLE = "\udcff"
 _MARK_ERRORS = "holdfast.mark"
@@ -158,5 +159,5 @@ class _Counted(io.RawIOBase):
 
 
 def _may_be_mark(data: bytes) -> bool:
-    known = [mark for mark, _ in (*_MARKS, *_FOREIGN)] + [_GZIP]
-    return (len(data) < 4 and data[1:2] == b"\0") or any(mark.startswith(data) for mark in known)
+    may_be_utf16 = len(data) < 4 and data[1:2] == b"\0"
+    return may_be_utf16 or any(mark.startswith(data) for mark in _KNOWN_MARKS)
