@@ -8,12 +8,12 @@ import pytest
 
 _PROGRAM = """
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
+from holdfast.chaos.soak.probe import own_rss_anon
 from holdfast.rpc.process.malloc import keep_freed_memory
 assert keep_freed_memory()
 for thread in [ThreadPoolExecutor(1) for _ in range(6)]:
     thread.submit(lambda: len(b"x" * (8 << 20))).result()
-    print(Path("/proc/self/status").read_text().split("RssAnon:")[1].split()[0])
+    print(own_rss_anon() // 1024)
 """
 
 
