@@ -24,7 +24,7 @@ _M_ARENA_MAX = -8
 
 #: Free memory at the top of the heap that is kept, in bytes.
 KEEP_BYTES = 32 << 20
-#: All threads share one heap. Otherwise each keeps its own peak, and memory rises for hours as work moves
+#: All threads share one heap. Otherwise each thread's heap keeps its peak, and memory rises as work moves
 #: between threads. The interpreter's lock already lets few threads allocate at once.
 _ARENAS = 1
 #: Larger blocks still come straight from the kernel and go back to it.

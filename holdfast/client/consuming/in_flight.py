@@ -385,8 +385,8 @@ class InFlightRecords:
         return True
 
     def ack_all(self, records: Iterable[Record]) -> None:
-        """Acknowledge records in the order in which they were handled, many of one partition at once."""
-        # A handler takes its partitions in turns. The sort is stable, so each partition keeps its order.
+        """Acknowledge each partition's records together, in the order in which they were handled."""
+        # A handler alternates between partitions. The sort is stable, so each partition keeps its order.
         for place, some in groupby(sorted(records, key=_PARTITION), _PLACE):
             offsets = list(map(_OFFSET, some))
             slot = self.by_place.get(place)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-#: gRPC ends a cancelled call at once, unless its request is stuck in a full socket. Then the caller goes on.
+#: The longest wait for a cancelled call. gRPC ends it at once, unless its request is stuck in a full socket.
 _END_SECONDS = 0.05
 
 
