@@ -22,10 +22,19 @@ THIRD_LEVEL = "644e557"
 FOURTH_LEVEL = "486508cd"
 #: Release 0.5, whose newest feature level is 5: its clients, wire and data are kept working.
 FIFTH_LEVEL = "9168d8a7"
+#: Release 0.6, whose newest feature level is 6: its clients, wire and data are kept working.
+SIXTH_LEVEL = "3838263c"
 #: The release that benchmarks compare this checkout with.
-LAST_RELEASE = FIFTH_LEVEL
+LAST_RELEASE = SIXTH_LEVEL
 #: For each earlier feature level, a commit whose newest level it is.
-OF_LEVEL = {1: FIRST_RELEASE, 2: SECOND_LEVEL, 3: THIRD_LEVEL, 4: FOURTH_LEVEL, 5: FIFTH_LEVEL}
+OF_LEVEL = {
+    1: FIRST_RELEASE,
+    2: SECOND_LEVEL,
+    3: THIRD_LEVEL,
+    4: FOURTH_LEVEL,
+    5: FIFTH_LEVEL,
+    6: SIXTH_LEVEL,
+}
 
 _ROOT = Path(__file__).resolve().parents[1]
 

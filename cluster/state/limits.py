@@ -99,6 +99,8 @@ class StateLimits:
     scan_rows: int = 1000
 
 
+#: These rows take no memory, and the disk quota limits them long before these numbers do.
+_WIDE = StateLimits(max_marks_per_topic=10**9, max_marks=4 * 10**9, max_producers=10**9)
 #: Released limits never change: a different value needs a new feature level. Proposers keep their
 #: operations within ``StateLimits()``, which every level allows.
 _OF_LEVEL: Mapping[int, StateLimits] = {
@@ -107,8 +109,8 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     3: StateLimits(),
     4: StateLimits(),
     5: StateLimits(),
-    # These rows take no memory, and the disk quota limits them long before these numbers do.
-    6: StateLimits(max_marks_per_topic=10**9, max_marks=4 * 10**9, max_producers=10**9),
+    6: _WIDE,
+    7: _WIDE,
 }
 
 

@@ -73,7 +73,14 @@ def public_names(environment=None):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "release", [released.FIRST_RELEASE, released.THIRD_LEVEL, released.FOURTH_LEVEL, released.FIFTH_LEVEL]
+    "release",
+    [
+        released.FIRST_RELEASE,
+        released.THIRD_LEVEL,
+        released.FOURTH_LEVEL,
+        released.FIFTH_LEVEL,
+        released.SIXTH_LEVEL,
+    ],
 )
 def test_exported_classes_keep_their_released_members(release):
     then, now = public_names(released.environment(released.source(release))), public_names()
@@ -82,7 +89,7 @@ def test_exported_classes_keep_their_released_members(release):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [released.FOURTH_LEVEL, released.FIFTH_LEVEL])
+@pytest.mark.parametrize("release", [released.FOURTH_LEVEL, released.FIFTH_LEVEL, released.SIXTH_LEVEL])
 def test_the_imports_of_released_pages_and_examples_work(release):
     released.source(release)  # This skips the test in a checkout without the history.
     statement = r"from holdfast[a-z0-9_.]* import [A-Za-z0-9_]+(, [A-Za-z0-9_]+)*"
