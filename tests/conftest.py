@@ -14,7 +14,7 @@ from holdfast.common.contexts import ContextFile
 
 from .support import secure_mode, stalls
 
-pytest_plugins = ["tests.support.shell", "tests.support.testbus"]
+pytest_plugins = ["tests.support.forked_starts", "tests.support.shell", "tests.support.testbus"]
 pytest.register_assert_rewrite("tests.support.live_model", "tests.support.upgrading")
 
 # Two busy cores may be slow at any moment: time says nothing about an example. A failure prints the
