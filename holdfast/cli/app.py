@@ -9,6 +9,7 @@ import typer
 from holdfast.cli.commands import (
     apply,
     archive,
+    asyncapi,
     auth,
     backup,
     cluster,
@@ -106,6 +107,7 @@ app.command("where", rich_help_panel=_DATA)(where.where)
 app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
 app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
 app.command("apply", rich_help_panel=_STATE)(apply.apply)
+app.command("asyncapi", rich_help_panel=_STATE)(asyncapi.asyncapi)
 app.command("doctor", rich_help_panel=_STATE)(doctor.doctor)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)

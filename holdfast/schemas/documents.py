@@ -26,8 +26,8 @@ REPEATED = frozenset({
     "additionalProperties", "patternProperties", "unevaluatedProperties", "propertyNames",
 })  # fmt: skip
 DEFINITIONS = frozenset({"$defs", "definitions"})
-_BY_NAME = DEFINITIONS | {"properties", "patternProperties", "dependentSchemas", "dependencies"}
-_WITH_SUBSCHEMAS = IN_PLACE | REPEATED | _BY_NAME | {"prefixItems"}
+BY_NAME = DEFINITIONS | {"properties", "patternProperties", "dependentSchemas", "dependencies"}
+_WITH_SUBSCHEMAS = IN_PLACE | REPEATED | BY_NAME | {"prefixItems"}
 
 
 def refused(reason: str) -> InvalidArgumentError:
@@ -63,7 +63,7 @@ def children(schema: dict[str, Any]) -> Iterator[tuple[str, str | int, Any]]:
             continue
         if isinstance(value, list):
             yield from ((keyword, index, child) for index, child in enumerate(value))
-        elif keyword in _BY_NAME and isinstance(value, dict):
+        elif keyword in BY_NAME and isinstance(value, dict):
             yield from ((keyword, name, child) for name, child in value.items())
         else:
             yield keyword, "", value

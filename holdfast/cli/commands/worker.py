@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import inspect
 import logging
 import math
 import os
-import traceback
 from enum import StrEnum
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 import holdfast
-from holdfast.cli.framework.loading import load_object
+from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.common.members import Address
 from holdfast.integrations.extras import needs_extra
@@ -69,7 +67,7 @@ def run(
         options = ["--grace", str(grace), "--log-level", log_level.value, *(["--json"] if as_json else [])]
         _run_reloading(["run", target, *options, *(["--health", health] if health else [])], grace)
         return
-    bus = _load_client(target)
+    bus = load_client(target)
     _configure_logging(log_level, as_json=as_json)
     logger.info("starting %s in process %d", target, os.getpid())
     if isinstance(bus, holdfast.SyncClient):
@@ -81,36 +79,6 @@ def run(
         with asyncio.Runner() as runner, serve_probes(address, lambda: bus.ready, runner.get_loop()):
             runner.run(_run_handlers(bus, grace))
     logger.info("stopped")
-
-
-def _load_client(target: str) -> holdfast.Client | holdfast.SyncClient:
-    """Return the client that the target names, or that the target returns."""
-    found = load_object(target.removesuffix("()"))
-    if inspect.iscoroutinefunction(found):
-        raise typer.BadParameter(f"{target} is async: define it with def, and await in the lifespan.")
-    verb = "is"
-    if _is_factory(found):
-        try:
-            found, verb = found(), "returns"
-        except holdfast.HoldfastError:
-            raise
-        except Exception as error:
-            traceback.print_exc()  # The fault is in the user's code, so the user needs its place.
-            raise typer.BadParameter(f"calling {target} failed: {error!r}") from error
-    if not isinstance(found, holdfast.Client | holdfast.SyncClient):
-        raise typer.BadParameter(
-            f"{target} {verb} a {type(found).__name__}, not a client from holdfast.connect or connect_sync. "
-            "A factory must take no arguments and return a client."
-        )
-    return found
-
-
-def _is_factory(found: Any) -> bool:
-    try:
-        inspect.signature(found).bind()
-    except (TypeError, ValueError):
-        return False
-    return True
 
 
 async def _run_handlers(bus: holdfast.Client, grace: float) -> None:

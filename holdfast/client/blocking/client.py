@@ -283,6 +283,11 @@ class SyncClient(BlockingCalls):
         self._client.include(handler)
 
     @property
+    def handlers(self) -> tuple[Handler[Any, Any], ...]:
+        """Return the handlers that ``run`` would run."""
+        return self._client.handlers
+
+    @property
     def ready(self) -> bool:
         """Tell whether all handlers have joined their groups. See ``Client.ready``."""
         return self._client.ready

@@ -210,6 +210,11 @@ class MemberCalls(Calls):
                 self._host.add(each)
 
     @property
+    def handlers(self) -> tuple[Handler[Any, Any], ...]:
+        """Return the handlers that ``run`` would run."""
+        return tuple(self._host.handlers)
+
+    @property
     def ready(self) -> bool:
         """Tell whether all handlers have joined their groups. Any thread may ask, and no broker is called.
 
