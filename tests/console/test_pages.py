@@ -221,6 +221,21 @@ async def test_a_search_selects_by_key_condition_offset_and_time(shop):
         assert "complete" in stream[-1]["data"]
 
 
+async def test_a_search_by_key_shows_each_groups_outcome_and_last_error(shop):
+    await shop.bus.create_group("idle", holdfast.GroupDefinition(topics="orders"))
+    for value in (b"created", b"paid"):
+        await shop.bus.publish("orders", value, "P-1")
+    async with shop.bus.join("billing") as member:
+        (await anext(aiter(member))).ack()
+        (await anext(aiter(member))).reject(error="<b>no card</b>")
+    page = await get(shop, "/topics/orders/search", key="P-1")
+    assert "<b>" not in page
+    shown = words("".join(each["data"] for each in events(page) if each["event"] == "rows"))
+    assert re.search("created .* billing done idle not delivered .* paid .* billing dead", shown)
+    assert re.search("billing dead .*<b>no card</b> idle not delivered", shown)
+    assert "billing" not in await get(shop, "/topics/orders/search")
+
+
 async def test_a_search_pauses_at_its_bound_and_continues_without_gap_or_repeat(shop, monkeypatch):
     monkeypatch.setattr(searching, "MAX_MATCHES", 4)
     await shop.bus.publish_many("orders", [b"x"] * 6)

@@ -52,6 +52,7 @@ async def print_newest(
     partitions: tuple[int, ...],
     follow: bool,
     linearizable: bool,
+    key: bytes | None = None,
     where: str | None = None,
     skip_redriven: bool = False,
 ) -> None:
@@ -62,6 +63,7 @@ async def print_newest(
     info = (await bus.topic(topic)).partition_info
     read = {part.partition for part in info} if not partitions else set(partitions)
     newest = Newest(count, write)
+    is_filtered = key is not None or where is not None or skip_redriven
 
     def caught_up() -> None:
         newest.caught_up()
@@ -72,7 +74,7 @@ async def print_newest(
         start={
             part.partition: max(
                 part.start_offset,
-                part.end_offset - part.removed - count if where is None and not skip_redriven else 0,
+                0 if is_filtered else part.end_offset - part.removed - count,
             )
             for part in info
             if part.partition in read
@@ -87,7 +89,8 @@ async def print_newest(
     async with aclosing(batches):
         async for batch in batches:
             for record in batch.records():
-                newest.take(record)
+                if key in (None, record.key):
+                    newest.take(record)
             if follow:
                 sys.stdout.flush()
     caught_up()

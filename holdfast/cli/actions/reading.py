@@ -32,6 +32,7 @@ class ReplayRequest:
     linearizable: bool
     where: str | None = None
     skip_redriven: bool = False
+    key: bytes | None = None
 
 
 def say_waiting(group: str = "") -> None:
@@ -49,6 +50,8 @@ async def print_replay(bus: holdfast.Client, request: ReplayRequest, *, as_json:
     with progress_bar(request) as bar:
         async with aclosing(replay(bus, request, bar)) as records:
             async for record in records:
+                if request.key not in (None, record.key):
+                    continue
                 write(record)
                 if request.follow:
                     sys.stdout.flush()

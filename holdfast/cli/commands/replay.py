@@ -34,12 +34,15 @@ def replay(
         str | None,
         typer.Option("--to", metavar="POSITION", help="Stop before this position. Default: the current end."),
     ] = None,
+    key: Annotated[
+        str | None, typer.Option("--key", metavar="KEY", help="Print only the records with this key.")
+    ] = None,
     where: Annotated[
         str | None,
         typer.Option(
             "--where",
             metavar="EXPR",
-            help="Print only the records that match this condition, such as \"key == 'ada'\".",
+            help='Print only the records that match this condition, such as "json.cents > 500".',
         ),
     ] = None,
     skip_redriven: Annotated[
@@ -97,6 +100,7 @@ def replay(
     from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
+    key_bytes = None if key is None else key.encode("utf-8", "surrogateescape")
     if is_merged(topic) and (partitions or last is not None):
         raise typer.BadParameter("--partition and --last need the name of one topic.")
     if last is not None:
@@ -116,6 +120,7 @@ def replay(
                 partitions=tuple(partitions or ()),
                 follow=follow,
                 linearizable=linearizable,
+                key=key_bytes,
                 where=where,
                 skip_redriven=skip_redriven,
             ),
@@ -132,5 +137,6 @@ def replay(
         linearizable=linearizable,
         where=where,
         skip_redriven=skip_redriven,
+        key=key_bytes,
     )
     with_client(endpoints, lambda bus: print_replay(bus, request, as_json=as_json))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
@@ -19,6 +19,21 @@ if TYPE_CHECKING:
 #: Events of one key or trace that are shown.
 _MOST = 20
 _PRINTED_TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
+#: A value is cut to this many characters.
+_VALUE_LENGTH = 1_000
+
+
+class Event(NamedTuple):
+    """Holds what is shown of one record.
+
+    Attributes:
+        record: the record, or why it cannot be read. It is None if the record has been removed.
+        errors: the last error in each group.
+    """
+
+    found: holdfast.FoundRecord
+    record: holdfast.Record | holdfast.HoldfastError | None
+    errors: dict[str, str]
 
 
 def where(
@@ -50,7 +65,8 @@ def where(
 ) -> None:
     """Show what happened to a record in each group and route.
 
-    For example, a record can be waiting, failed, done, dead or copied.
+    The output has the record's time, key and value, and each group's state and last error. For example, a
+    record can be waiting, failed, done, dead or copied.
     """
     from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
@@ -63,19 +79,25 @@ def where(
         )
     topic, partition, offset = (words[0], 0, 0) if searches else _parse_place(words)
     begin = to_place(parse_position(since, "--since"))
+    key_bytes = None if key is None else key.encode("utf-8", "surrogateescape")
 
-    async def look(bus: holdfast.Client) -> list[holdfast.FoundRecord]:
+    async def find(bus: holdfast.Client) -> list[holdfast.FoundRecord]:
         if not searches or idempotency_key is not None:
             one = await bus.find_record(
                 topic, partition, offset, idempotency_key=idempotency_key, timeout=timeout
             )
             return [one] if as_json else await _with_copies(bus, [one], timeout)
         found = await bus.find_records(
-            topic, key=key, trace_id=trace, start=begin, limit=_MOST, timeout=timeout
+            topic, key=key_bytes, trace_id=trace, start=begin, limit=_MOST, timeout=timeout
         )
         if len(found) == _MOST:
             note(f"the search ended after {_MOST} records; Client.find_records(limit=…) finds more")
+        elif found and since != "earliest" and not as_json:
+            note(f"the search covered the time since {since}; use --since to search further back")
         return found if as_json else await _with_copies(bus, found, timeout)
+
+    async def look(bus: holdfast.Client) -> list[Event]:
+        return [await _read_event(bus, each, timeout) for each in await find(bus)]
 
     found = with_client(endpoints, look)
     if not found:
@@ -106,9 +128,24 @@ async def _with_copies(
     return found
 
 
-def _show(found: holdfast.FoundRecord) -> None:
-    from holdfast.cli.output.printing import print_table, say
+async def _read_event(bus: holdfast.Client, found: holdfast.FoundRecord, timeout: float) -> Event:
+    from holdfast.errors import HoldfastError
+    from holdfast.operations.records import last_errors, read_one
 
+    errors = await last_errors(bus, found, timeout)
+    if found.appended_at is None:
+        return Event(found, None, errors)
+    try:
+        return Event(found, await read_one(bus, found.topic, found.partition, found.offset, timeout), errors)
+    except HoldfastError as error:
+        return Event(found, error, errors)
+
+
+def _show(event: Event) -> None:
+    from holdfast.cli.output.printing import print_table, say
+    from holdfast.text.plain_text import preview
+
+    found, record, errors = event
     appended = (
         "removed by retention, compaction, an erase or a loss in the archive"
         if found.appended_at is None
@@ -120,10 +157,16 @@ def _show(found: holdfast.FoundRecord) -> None:
         else ""
     )
     say(f"{format_place(found.topic, found.partition, found.offset)}  {appended}{origin}")
+    if isinstance(record, Exception):
+        say(f"the value cannot be read: {record}")
+    elif record is not None:
+        key = "no key" if record.key is None else f"key {preview(record.key)}"
+        say(f"{key}  event time {_time(record.timestamp)}")
+        say(f"value\t{preview(record.value, _VALUE_LENGTH)}")
     if found.groups:
         print_table(
             ["GROUP", "STATE", "DETAILS"],
-            [[each.group, _stage(each), _details(each)] for each in found.groups],
+            [[each.group, _stage(each), _details(each, errors.get(each.group))] for each in found.groups],
         )
     else:
         say("no group reads it")
@@ -153,7 +196,7 @@ def _stage(each: holdfast.RecordInGroup) -> str:
     return each.outcome if each.redriven_as is None else "redriven"
 
 
-def _details(each: holdfast.RecordInGroup) -> str:
+def _details(each: holdfast.RecordInGroup, error: str | None) -> str:
     from holdfast.text.plain_text import readable
 
     parts = []
@@ -165,8 +208,6 @@ def _details(each: holdfast.RecordInGroup) -> str:
         parts.append(f"{since} {_time(retry.first_failed_at)}")
         if retry.due_at is not None:
             parts.append(f"due {_time(retry.due_at)}")
-        if retry.errors:
-            parts.append(readable(retry.errors[-1][1].encode()))
     if each.dead_letter is not None:
         if each.filter_error:
             parts.append(f"the filter failed: {each.filter_error}")
@@ -179,12 +220,16 @@ def _details(each: holdfast.RecordInGroup) -> str:
         )
     elif each.caveat is not None:
         parts.append(each.caveat_in_words)
+    if error:
+        parts.append(readable(error.encode()))
     return "; ".join(parts)
 
 
-def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
+def _as_dict(event: Event) -> dict[str, Any]:
+    from holdfast.cli.actions.reading import as_row
     from holdfast.cli.output.groups import retry_dict
 
+    found, record, errors = event
     return {
         "topic": found.topic,
         "partition": found.partition,
@@ -202,12 +247,15 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
                 "caveat": each.caveat,
                 "outcome": each.outcome,
                 "filter_error": each.filter_error,
+                "last_error": errors.get(each.group),
             }
             for each in found.groups
         ],
         "routes": [asdict(each) for each in found.routes],
         "routed_by": found.routed_by,
         "routed_from": found.routed_from,
+        "record": None if record is None or isinstance(record, Exception) else as_row(record),
+        "record_error": str(record) if isinstance(record, Exception) else None,
     }
 
 

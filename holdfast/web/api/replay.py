@@ -15,8 +15,9 @@ from pydantic import BaseModel, Field
 from holdfast import Batch, Client, Condition, Record
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
-from holdfast.errors import HoldfastError, OffsetOutOfRangeError
+from holdfast.errors import OffsetOutOfRangeError
 from holdfast.integrations.event_attributes import data_of, to_binary_headers
+from holdfast.operations.records import UnknownRecordError
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
 from holdfast.web.api.cloud_events import CloudEvent
@@ -40,13 +41,6 @@ _PLACES = "earliest, latest, an offset, a date or a time, how long ago (-15m), a
 _R = TypeVar("_R")
 
 router = APIRouter(tags=["replay"])
-
-
-class UnknownRecordError(HoldfastError):
-    """Reports an offset at which there is no record."""
-
-    reason = "UNKNOWN_RECORD"
-    code = "NOT_FOUND"
 
 
 class ReplayQuery(BaseModel, extra="forbid"):

@@ -14,13 +14,13 @@ from fastapi.responses import PlainTextResponse
 
 from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult, RetryingRecord
 from holdfast.errors import FailedPreconditionError
+from holdfast.operations.records import UnknownRecordError
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.web.pages import values
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, invalid
-from holdfast.web.pages.reading import UnknownRecordError
 from holdfast.web.pages.rendering import page
 from holdfast.web.pages.rights import may
 from holdfast.web.pages.searching import progress

@@ -10,11 +10,11 @@ from fastapi.responses import PlainTextResponse
 from holdfast import Client, Record
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.headers import EVENT_EMPTY, EVENT_FORM, OWN
+from holdfast.operations.records import read_one
 from holdfast.text.shell import command
 from holdfast.web.errors import status_of
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, invalid
-from holdfast.web.pages.reading import read_one
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.values import MAX_TEXT_BYTES, as_text
 from holdfast.web.visitors import Bus

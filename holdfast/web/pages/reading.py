@@ -8,18 +8,9 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from holdfast import Client, Record, TopicInfo
-from holdfast.errors import HoldfastError
-from holdfast.text.places import format_place
 
 _MAX_RECORDS = 5_000
 _MAX_BYTES = 4 << 20
-
-
-class UnknownRecordError(HoldfastError):
-    """Reports a place at which a topic has no record."""
-
-    reason = "UNKNOWN_RECORD"
-    code = "NOT_FOUND"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,24 +24,6 @@ class Newest:
 def ends_of(topic: TopicInfo) -> dict[int, int]:
     """Return the next offset of each partition."""
     return {part.partition: part.end_offset for part in topic.partition_info}
-
-
-async def read_one(bus: Client, topic: str, partition: int, offset: int) -> Record:
-    """Return one record.
-
-    Raises:
-        UnknownRecordError: it was never there, or has been removed.
-    """
-    parts = (await bus.topic(topic)).partition_info
-    if any(it.partition == partition and it.start_offset <= offset < it.end_offset for it in parts):
-        records = bus.replay(topic, start=offset, end=offset + 1, partitions=[partition])
-        async with aclosing(records):
-            async for record in records:
-                return record
-    raise UnknownRecordError(
-        f"there is no record {format_place(topic, partition, offset)}; "
-        "retention, compaction or an erase may have removed it"
-    )
 
 
 async def read_newest(

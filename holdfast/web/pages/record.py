@@ -11,9 +11,9 @@ from fastapi.responses import HTMLResponse
 from holdfast import Client, FoundRecord, Record, headers
 from holdfast.common.redrives import addressee
 from holdfast.errors import HoldfastError
+from holdfast.operations.records import read_one
 from holdfast.web.pages import values
 from holdfast.web.pages.forms import Form
-from holdfast.web.pages.reading import read_one
 from holdfast.web.pages.rendering import attempt, fragment, page
 from holdfast.web.pages.rights import may
 from holdfast.web.visitors import Bus

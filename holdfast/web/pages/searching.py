@@ -9,22 +9,23 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from holdfast import Client, Condition, Cut, Record, TopicInfo
+from holdfast import Client, Condition, Cut, FoundRecord, Record, TopicInfo
 from holdfast.common.time_window import missed_in_words
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
+from holdfast.operations.records import last_errors
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
 from holdfast.web.pages.forms import Fields, Position, invalid
 from holdfast.web.pages.reading import ends_of, read_newest
-from holdfast.web.pages.rendering import fragment
+from holdfast.web.pages.rendering import attempt, fragment
 from holdfast.web.streams import event
 
 #: One search stops at the first of these bounds, and the person can continue it.
@@ -34,6 +35,11 @@ MAX_SECONDS = 20.0
 TAIL_SECONDS = 1.0
 _TAIL_ROWS = 50
 _PROGRESS_SECONDS = 0.2
+#: A search by key asks the brokers about this many records at once.
+_LOOKUPS = 8
+
+#: What the groups did with a record, and their last errors.
+Outcomes = tuple[FoundRecord, dict[str, str]] | HoldfastError
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,15 +99,14 @@ class Query:
 
     def command(self, topic: str, *, follow: bool) -> str:
         """Return the command that prints the same records."""
-        key = f"key == {json.dumps(self.key, ensure_ascii=False)}" if self.key else ""
-        text = "" if self.condition is None else self.condition.text
         return command(
             "replay",
             topic,
             from_="latest" if follow else self.start,
             to=None if follow else self.end,
             partition=self.partition,
-            where=f"{key} && ({text})" if key and text else key or text,
+            key=self.key,
+            where="" if self.condition is None else self.condition.text,
             follow=follow,
         )
 
@@ -161,7 +166,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
                         break
             found += len(rows)
             if rows:
-                yield _rows(rows, at)
+                yield _rows(rows, at, await _outcomes(bus, rows) if query.key else ())
             now = time.monotonic()
             if found == MAX_MATCHES or scanned >= MAX_SCANNED or now - began >= MAX_SECONDS:
                 yield status("The search paused at its limit.", "end")
@@ -206,5 +211,18 @@ def _clamp(position: Position | None, first: int, end: int, default: int) -> int
     return first if position == "earliest" else end if position == "latest" else default
 
 
-def _rows(records: Iterable[Record], at: dict[int, int]) -> bytes:
-    return event(fragment("record_rows.html", records=records), name="rows", event_id=format_offsets(at))
+async def _outcomes(bus: Client, records: Sequence[Record]) -> list[Outcomes]:
+    """Look up what became of each record. A failed look-up does not end the search."""
+    turns = asyncio.Semaphore(_LOOKUPS)
+
+    async def look_up(record: Record) -> Outcomes:
+        async with turns:
+            found = await attempt(bus.find_record(record.topic, record.partition, record.offset))
+            return found if isinstance(found, HoldfastError) else (found, await last_errors(bus, found))
+
+    return await asyncio.gather(*map(look_up, records))
+
+
+def _rows(records: Sequence[Record], at: dict[int, int], outcomes: Sequence[Outcomes] = ()) -> bytes:
+    rows = fragment("record_rows.html", records=records, outcomes=outcomes)
+    return event(rows, name="rows", event_id=format_offsets(at))

@@ -207,6 +207,10 @@ def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint
     last = _lines(holdfast("replay", "old", "--last", "2", "--json"))
     assert (len(last), last[0]["value"]) == (2, "1 lamp")
     assert len(_lines(holdfast("replay", "old", "--last", "1", "--partition", "2", "--json"))) == 1
+    for options in ([], ["--last", "1"], ["--limit", "1"]):
+        assert [
+            row["key"] for row in _lines(holdfast("replay", "old", "--key", "ada", "--json", *options))
+        ] == ["ada"]
     assert "placed by their keys" in holdfast("import", "small", "--file", "old.ndjson.gz").stderr
     assert "already exists" in holdfast("export", "old", "--file", "old.ndjson.gz", status=1).stderr
 

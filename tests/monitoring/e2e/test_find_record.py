@@ -164,6 +164,29 @@ async def test_the_command_follows_a_redriven_event(bus, tmp_path):
     assert "other filtered it was redriven for another group" in copy
 
 
+async def test_the_history_of_a_key_has_values_outcomes_and_errors(bus, tmp_path):
+    await bus.create_topic("parcels", partitions=1)
+    await bus.put_group("mail", replace(DEATHLY, topics=["parcels"]))
+    await bus.publish("parcels", b"scanned\x1b[2J", key="P-1", timestamp=datetime(2026, 3, 1, tzinfo=UTC))
+    await bus.publish("parcels", b"other", key="P-2")
+    await bus.publish("parcels", b"delivered", key="P-1")
+    async with bus.join("mail") as member:
+        (await anext(aiter(member))).reject(error="no such address")
+        for _ in range(2):
+            (await anext(aiter(member))).ack()
+    first, second = (await where(bus, tmp_path, "parcels", "--key", "P-1")).split("\nparcels[0]@2 ")
+    assert "key P-1 event time 2026-03-01T00:00:00" in first
+    assert "value\tscanned\\x1b[2J" in first
+    assert re.search(r"mail dead its dead letter is .*; .*no such address", first)
+    assert "value\tdelivered" in second
+    assert "mail done" in second
+    # The error outlives the redrive, which takes the letter off the list.
+    await bus.redrive_dead_letters("t.dead", holdfast.DeadLetterFilter(group="mail"))
+    row = json.loads(await where(bus, tmp_path, "parcels", "0", "0", "--json"))
+    assert row["record"]["value"] == "scanned\x1b[2J"
+    assert "no such address" in row["groups"][0]["last_error"]
+
+
 async def test_the_letter_of_a_deleted_group_does_not_count_for_a_new_one(bus):
     while (await bus.group("deathly")).members:
         pass
