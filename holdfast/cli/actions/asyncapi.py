@@ -183,6 +183,7 @@ def _members(document: Any) -> list[Any]:
     """Return the named types of a union without None, which stands for a deletion."""
     if not isinstance(document, dict) or not document.keys() <= _BARE_UNION:
         return [document]
-    members = [each for each in document.get("anyOf", document.get("oneOf", ())) if each != {"type": "null"}]
+    union = document.get("anyOf") or document.get("oneOf") or ()
+    members = [each for each in union if each != {"type": "null"}]
     is_named = members and all(isinstance(each, dict) and "$ref" in each for each in members)
     return members if is_named else [document]
