@@ -7,12 +7,14 @@ READY := $(VENV)/.ready
 # Parallel test processes; the tests are written for two cores.
 JOBS ?= 2
 PYTEST_ARGS ?=
+# Each run of the tests saves its times here, for `make durations`.
+DURATIONS := .cache/durations
 # `make test-slow` repeats these on secure brokers: publishing, erases, groups, replays, transactions, a lost leader.
 SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase.py tests/groups/e2e/test_groups.py \
   tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-slow test-secure check types types-macos types-windows format generate proto bench compose-test soak clean
+.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-quick test-slow test-secure release-check durations check check-quietly types types-macos types-windows format generate proto bench compose-test soak clean
 
 LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -37,13 +39,27 @@ demo: $(VENV)/.flights ## three brokers, a real event stream, a killed leader, n
 
 # Tests start many processes. Without cached bytecode, each of them compiles all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
+# CI's scripts put promtool and nginx here.
+export PATH := $(PATH):$(CURDIR)/.cache/bin
 
-test: check ## all checks, then the quick tests, with real brokers, a failover, an upgrade and some seeds
-	$(BIN)/python -m pytest -n $(JOBS) -m "not slow" $(PYTEST_ARGS)
+PYTEST = $(BIN)/python -m pytest -n $(JOBS) --save-durations=$(DURATIONS)/$@.json
 
-test-slow: $(READY) ## all other tests, and some tests again on secure brokers
-	$(BIN)/python -m pytest -n $(JOBS) -m slow $(PYTEST_ARGS)
+# With -k, the tests go on after a failed check, and make fails at the end.
+test: $(READY) ## all checks beside the quick tests, with real brokers, a failover, an upgrade and some seeds
+	@$(MAKE) --no-print-directory -k -j 2 check-quietly test-quick
+
+test-quick: $(READY) ### the quick tests without the checks
+	$(PYTEST) -m "not slow" $(PYTEST_ARGS)
+
+test-slow: $(READY) ## the slow tests, and some tests again on secure brokers
+	$(PYTEST) -m "slow and not release" $(PYTEST_ARGS)
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(JOBS) $(SECURE_SAMPLE))
+
+release-check: $(READY) ### the long tests of tools, packaging, other languages and Compose, which CI only samples
+	$(PYTEST) -m "release" $(PYTEST_ARGS)
+
+durations: $(READY) ### record which tests were slow in the last `make test` and `make test-slow`
+	$(BIN)/python -m tests.support.tiers $(DURATIONS)/test-quick.json $(DURATIONS)/test-slow.json
 
 test-secure: $(READY) ### the tests of real brokers, with certificates and permissions for all
 	$(BIN)/python -m pytest --secure -n $(JOBS) $(PYTEST_ARGS) tests/*/e2e
@@ -51,10 +67,13 @@ test-secure: $(READY) ### the tests of real brokers, with certificates and permi
 check: $(READY) ## lint, format, types (also for macOS and Windows), import rules, generated code
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(MAKE) --no-print-directory -j $(JOBS) types types-macos types-windows
+	$(MAKE) --no-print-directory types types-macos types-windows
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/proto.py --check
 	$(BIN)/python scripts/blocking.py --check
+
+check-quietly: $(READY) ### the same, but print only a verdict or the failure
+	@if said=$$($(MAKE) --no-print-directory -j 1 check 2>&1); then echo "all checks passed"; else echo "$$said"; exit 1; fi
 
 types: $(READY) ### check the types for this system
 	$(BIN)/mypy

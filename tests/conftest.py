@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from pathlib import Path
@@ -14,7 +15,12 @@ from holdfast.common.contexts import ContextFile
 
 from .support import secure_mode, stalls
 
-pytest_plugins = ["tests.support.forked_starts", "tests.support.shell", "tests.support.testbus"]
+pytest_plugins = [
+    "tests.support.forked_starts",
+    "tests.support.shell",
+    "tests.support.testbus",
+    "tests.support.tiers",
+]
 pytest.register_assert_rewrite("tests.support.live_model", "tests.support.upgrading")
 
 # Two busy cores may be slow at any moment: time says nothing about an example. A failure prints the
@@ -52,6 +58,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     secure_mode.skip(config, items)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Hide the modules and the tests from the garbage collector, or each full collection would walk them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -4,7 +4,11 @@ name: CI
 on:
   push:
     branches: [main]
+    tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -17,7 +21,7 @@ jobs:
   test:
     name: Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -36,3 +40,6 @@ jobs:
       - name: Install the system packages, which need root
         run: sudo apt-get -q update && sudo scripts/postgres.sh && sudo scripts/chromium.sh
       - run: .ci/run python${{ matrix.python }}
+      - name: Run the long tests, of which CI has only samples
+        if: matrix.python == '3.11' && (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
+        run: make release-check

@@ -42,7 +42,7 @@ def test_a_link_to_no_file_of_the_repository_is_refused(tmp_path, target):
 
 
 @needs_npm
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(300)
 async def test_the_site(tmp_path):
     """This is one test, so that parallel test processes neither build twice nor run npm at once."""

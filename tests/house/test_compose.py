@@ -13,6 +13,7 @@ import pytest
 import yaml
 from packaging.requirements import Requirement
 
+from holdfast.chaos.compose import find_compose
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS
 from holdfast.cli.run import run
 from holdfast.rpc import settings
@@ -35,6 +36,16 @@ def test_drill_says_clearly_that_there_is_no_engine(tmp_path: Path) -> None:
     assert done.returncode == 2
     assert "no Docker engine is reachable" in done.stderr
     assert len(done.stderr.splitlines()) == 1
+
+
+@pytest.mark.release
+@pytest.mark.timeout(1800)
+def test_containers_lose_their_leader_and_no_record() -> None:
+    if find_compose() is None:
+        pytest.skip(
+            "no Docker engine is reachable, or Compose is missing: the containers are NOT tested here"
+        )
+    subprocess.run([sys.executable, "-m", "holdfast.chaos.compose_test"], cwd=ROOT, check=True)
 
 
 def test_settings_in_the_containers_are_valid() -> None:

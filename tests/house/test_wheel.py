@@ -63,7 +63,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return _build_wheel(_copy_sources(out / "source"), out)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not shutil.which("git"), reason="git makes the archive and serves the URL")
 def test_a_zip_archive_a_git_url_and_a_source_distribution_give_the_same_files(wheel, tmp_path):
@@ -79,7 +79,7 @@ def test_a_zip_archive_a_git_url_and_a_source_distribution_give_the_same_files(w
         built.unlink()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_wheel_owns_one_name_and_holds_everything(wheel: Path) -> None:
     names = zipfile.ZipFile(wheel).namelist()
     tops = {name.split("/")[0] for name in names}
@@ -114,7 +114,7 @@ def test_installed_wheel_works(wheel: Path, tmp_path: Path) -> None:
     assert "serve" in _run(venv / "bin" / "holdfast", "--help", cwd=tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest versions have no wheels for this Python")
 def test_the_lowest_versions_run_a_broker_and_a_handler(wheel: Path, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_laws_hold_under_the_lowest_pydantic(tmp_path):
     install = ["pip", "install", "-q", "--no-deps", "--no-compile", "--target", tmp_path]
     subprocess.run([sys.executable, "-m", *install, "pydantic==2.7.4", "pydantic_core==2.18.4"], check=True)

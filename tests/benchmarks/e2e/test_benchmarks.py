@@ -25,6 +25,7 @@ PARTS = {
 
 
 @pytest.mark.slow
+@pytest.mark.release(but=["compare"])
 @pytest.mark.not_with_secure("benchmarks choose their own security")
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_it_prints_figures(name, request):

@@ -82,7 +82,7 @@ def comparison(scratch: Path) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_comparison_keeps_what_it_has(tmp_path: Path, number: signal.Signals) -> None:
     with comparison(tmp_path) as process:
@@ -97,7 +97,7 @@ def test_an_interrupted_comparison_keeps_what_it_has(tmp_path: Path, number: sig
     assert results[0].cell["figures"]["p50"] > 0
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_killed_comparison_takes_everything_along(tmp_path: Path) -> None:
     with comparison(tmp_path) as process:
         process.kill()

@@ -105,7 +105,7 @@ def gone(scratch: Path) -> bool:
     return eventually_sync(lambda: not brokers(scratch) and not mounts(scratch), timeout=_SECONDS)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_interrupted_drill_cleans_up(tmp_path: Path) -> None:
     with drill(DISKS, tmp_path) as process:
         assert len(mounts(tmp_path)) == MOUNTS

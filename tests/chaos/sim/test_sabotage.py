@@ -143,6 +143,7 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.release(but=["hold_until_durable", "dedup_off", "acks_in_memory", "lane_opens_on_nack"])
 @pytest.mark.parametrize("name", SABOTAGES)
 def test_a_planted_bug_is_found_and_nothing_else(name: str) -> None:
     plan = next((plan for plan in FOUND[name] if run(plan, SABOTAGES[name]).violations), None)

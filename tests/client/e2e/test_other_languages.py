@@ -42,7 +42,7 @@ def test_node_publishes_consumes_with_acks_and_replays(tmp_path: Path) -> None:
     check_node_client(EXAMPLE, tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("node_modules")
 def test_the_node_client_of_the_first_release_works_unchanged(tmp_path: Path, released_tree: Path) -> None:
@@ -112,7 +112,7 @@ def publish(cluster: LocalCluster, topic: str = "t", **options: Any) -> None:
         bus.publish_many(topic, [value.encode() for value in VALUES])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(700)
 def test_a_group_is_worked_off_by_plain_calls(tmp_path: Path, receiver: list[str]) -> None:
     """Each program fails every record once, at whichever broker it asks."""
@@ -146,7 +146,7 @@ class LossyRelay(bus_pb2_grpc.EventBusServicer):
         return answer
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(700)
 def test_lost_answers_are_retried_and_refusals_reported(tmp_path: Path, receiver: list[str]) -> None:
     with (
@@ -171,7 +171,7 @@ def test_lost_answers_are_retried_and_refusals_reported(tmp_path: Path, receiver
     assert "FENCED some-token" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(700)
 @pytest.mark.parametrize("asks_leader", [False, True])
 def test_plain_calls_outlast_the_loss_of_the_leader(tmp_path, receiver, asks_leader) -> None:
@@ -207,7 +207,7 @@ def secured(tmp_path: Path) -> Iterator[tuple[str, dict[str, str]]]:
         yield f"{host}:{int(port) - 1}", env
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("node_modules")
 def test_tokens_tell_who_calls(tmp_path: Path) -> None:
@@ -216,7 +216,7 @@ def test_tokens_tell_who_calls(tmp_path: Path) -> None:
         assert json.loads(done.stdout)["refusal"] == "PERMISSION_DENIED"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(700)
 def test_plain_calls_carry_a_token(tmp_path: Path, receiver: list[str]) -> None:
     with secured(tmp_path) as (address, env):

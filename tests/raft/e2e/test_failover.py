@@ -51,6 +51,8 @@ async def check_everywhere(cluster: LocalCluster, acked: dict[Place, bytes]) -> 
         assert seen == acked, f"{broker.node_id} differs"
 
 
+@pytest.mark.quick
+@pytest.mark.true_starts
 @pytest.mark.timeout(180)
 async def test_leader_and_follower_are_killed_under_load(tmp_path: Path) -> None:
     with LocalCluster(tmp_path) as cluster:

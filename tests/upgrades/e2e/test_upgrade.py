@@ -148,7 +148,11 @@ def wait_told(cluster: LocalCluster, level: int) -> None:
 
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(
-    "level", [*(pytest.param(old, marks=pytest.mark.slow) for old in range(FIRST, LATEST - 1)), LATEST - 1]
+    "level",
+    [
+        *(pytest.param(old, marks=pytest.mark.slow) for old in range(FIRST, LATEST - 1)),
+        pytest.param(LATEST - 1, marks=pytest.mark.quick),
+    ],
 )
 async def test_brokers_are_upgraded_one_by_one_and_back(
     tmp_path: Path, released_tree: Path, draw: random.Random, level: int

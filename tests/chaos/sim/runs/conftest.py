@@ -15,5 +15,4 @@ def runs() -> Iterator[None]:
     logging.disable(logging.CRITICAL)
     yield
     logging.disable(logging.NOTSET)
-    gc.unfreeze()
     gc.enable()

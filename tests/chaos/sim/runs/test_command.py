@@ -31,7 +31,7 @@ def last_line(printed: str) -> tuple[int, int]:
     return int(found[1]), int(found[2])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_seeds_that_pass(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "2", "--seed", "3"]) == 0
     assert last_line(capsys.readouterr().out) == (2, 0)
@@ -47,7 +47,7 @@ def test_a_single_seed_gives_its_trace_and_its_timeline(capsys: pytest.CaptureFi
     assert last_line(printed) == (1, 0)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_failing_seed_is_told_with_its_commit_and_how_to_repeat_it(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -72,7 +72,7 @@ def test_a_failing_seed_is_told_with_its_commit_and_how_to_repeat_it(
     assert to_line(make_plan(seed)) in printed.splitlines()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_failing_plan_is_made_small_and_what_is_left_can_be_run(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
@@ -139,7 +139,7 @@ def test_a_seed_gives_the_same_trace_in_every_process() -> None:
     assert printed[0].startswith(f"seed 1075: trace={outcome.trace:08x} ")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_seeds_run_in_processes() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "holdfast.chaos.sim", "--seeds", "3", "--jobs", "2"],

@@ -1,4 +1,4 @@
-"""40 seeds nobody has tried, and the plans that failed once.
+"""80 seeds nobody has tried, and the plans that failed once.
 
 ``HOLDFAST_SIM_SEED`` is the first seed; without it each test draws its own.
 """
@@ -18,10 +18,13 @@ from holdfast.chaos.sim.planfile import read_plans, to_line
 from holdfast.chaos.sim.run import Outcome
 from holdfast.chaos.sim.seeds import run_plan, run_seed
 
-FRESH = 40
+FRESH = 80
 CHUNK = 10
 #: `make test` runs the first chunk, and `make test-slow` the others.
-CHUNKS = [0, *(pytest.param(chunk, marks=pytest.mark.slow) for chunk in range(1, FRESH // CHUNK))]
+CHUNKS = [
+    pytest.param(chunk, marks=pytest.mark.slow if chunk else pytest.mark.quick)
+    for chunk in range(FRESH // CHUNK)
+]
 FIRST_SEED = "HOLDFAST_SIM_SEED"
 CORPUS = read_plans((Path(holdfast.chaos.sim.__file__).parent / "corpus.txt").read_text())
 ONCE_FAILED = [
