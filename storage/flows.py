@@ -19,6 +19,8 @@ _ROW = struct.Struct(">QIIqB")
 _RESTART = struct.Struct(">Qq")
 #: From feature level 5 on, this may follow the restart.
 _DISCARDED = struct.Struct(">qq")
+#: From feature level 7 on, this may follow the discarded range.
+_LOST = struct.Struct(">q")
 
 
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
@@ -37,6 +39,8 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     #: The parked records that were discarded since the last seek lie in this range of offsets.
     discarded_first: int = 0
     discarded_end: int = 0
+    #: Since the last seek, members have died or fallen silent only with records below this offset.
+    lost_below: int = 0
 
 
 EMPTY = FlowRow()
@@ -56,9 +60,10 @@ def write(w: Writer, group: str, topic_id: int, partition: int, row: FlowRow) ->
         return
     owner = row.owner.encode()
     head = _ROW.pack(row.fence, row.settled_above, row.retrying, row.settled_at_us, len(owner))
-    discarded = _DISCARDED.pack(row.discarded_first, row.discarded_end) if row.discarded_end else b""
+    lost = _LOST.pack(row.lost_below) if row.lost_below else b""
+    discarded = _DISCARDED.pack(row.discarded_first, row.discarded_end) if row.discarded_end or lost else b""
     restart = _RESTART.pack(row.restart_index, row.restart_offset) if row.restart_index or discarded else b""
-    w.put(Table.FLOWS, key, head + owner + restart + discarded)
+    w.put(Table.FLOWS, key, head + owner + restart + discarded + lost)
 
 
 def scan(r: Reader, group: str) -> Iterator[tuple[int, int, FlowRow]]:
@@ -77,8 +82,11 @@ def _decode(value: bytes) -> FlowRow:
     fence, above, retrying, settled_at, length = _ROW.unpack_from(value)
     end = _ROW.size + length
     restart_end = end + _RESTART.size
-    if len(value) not in (end, restart_end, restart_end + _DISCARDED.size):
+    discarded_end = restart_end + _DISCARDED.size
+    if len(value) not in (end, restart_end, discarded_end, discarded_end + _LOST.size):
         raise StorageError("a row of a group's partition has the wrong length")
     restart = _RESTART.unpack_from(value, end) if len(value) > end else (0, 0)
     discarded = _DISCARDED.unpack_from(value, restart_end) if len(value) > restart_end else (0, 0)
-    return FlowRow(fence, above, retrying, settled_at, value[_ROW.size : end].decode(), *restart, *discarded)
+    lost = _LOST.unpack_from(value, discarded_end) if len(value) > discarded_end else (0,)
+    owner = value[_ROW.size : end].decode()
+    return FlowRow(fence, above, retrying, settled_at, owner, *restart, *discarded, *lost)

@@ -445,6 +445,7 @@ def _or_none(row: FlowRow) -> FlowRow:
         or row.fence
         or row.owner
         or row.restart_index
+        or row.lost_below
         or row.discarded_end
         else flows.EMPTY
     )

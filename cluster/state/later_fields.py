@@ -17,6 +17,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.common.feature_levels import (
     ARCHIVE,
+    BLAME,
     CUTS,
     DELAYS,
     ERASE,
@@ -53,6 +54,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.TrimOp.next_move": MISSED,
     "holdfast.v1.TrimOp.count_only": MISSED,
     "holdfast.v1.FlowSettle.tallies": TALLIES,
+    "holdfast.v1.FlowSettle.lost_below": BLAME,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.AppendOp.schema_revision": SCHEMAS,
     "holdfast.v1.DelayItem.schema_revision": SCHEMAS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 from holdfast.cluster.group_definition import Definition, backoff_ms
-from holdfast.common.feature_levels import SECOND_LOSS
+from holdfast.common.feature_levels import BLAME, SECOND_LOSS
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage.retries import NEVER_US, RetryRow, State, cut
 from holdfast.v1 import log_pb2
@@ -16,11 +16,13 @@ LOST = log_pb2.RETRY_CAUSE_LOST
 PARK = log_pb2.RETRY_CAUSE_PARK
 REJECT = log_pb2.RETRY_CAUSE_REJECT
 LET_GO = log_pb2.RETRY_CAUSE_LET_GO
+SUSPECTED = log_pb2.RETRY_CAUSE_SUSPECTED
 
 
 #: The causes that count as an attempt.
 _CHARGED = frozenset((NACK, EXPIRED, LOST, REJECT))
 _KNOWN = _CHARGED | {PARK, LET_GO}
+_LOSSES = (LOST, SUSPECTED)
 
 _OFFSET = struct.Struct(">Q")
 #: The largest count that a retry row can store.
@@ -29,13 +31,13 @@ _MAX_COUNT = 0xFFFF
 _LAST_US = NEVER_US - 1
 
 
-def check_cause(item: log_pb2.RetryItem) -> None:
-    """Check that the cause of a retry is known.
+def check_cause(item: log_pb2.RetryItem, level: int) -> None:
+    """Check that the cause of a retry is known at a feature level.
 
     Raises:
         InvalidArgumentError: a cause that this version does not know.
     """
-    if item.cause not in _KNOWN:
+    if item.cause not in _KNOWN and not (item.cause == SUSPECTED and level >= BLAME.level):
         raise InvalidArgumentError(
             f"a retry for the cause {int(item.cause)}, which is not known", metadata={"field": "retries"}
         )
@@ -71,7 +73,7 @@ def next_row(
         state, due_us = _when(item, attempts, definition, flow, now_us)
     row = RetryRow(
         attempts=attempts,
-        losses=min(was.losses + (item.cause == LOST), _MAX_COUNT),
+        losses=min(was.losses + (item.cause in _LOSSES), _MAX_COUNT),
         state=state,
         due_us=due_us,
         first_failed_us=was.first_failed_us,
@@ -94,7 +96,7 @@ def is_last(cause: int, attempts: int, definition: Definition) -> bool:
 def _when(
     item: log_pb2.RetryItem, attempts: int, definition: Definition, flow: bytes, now_us: int
 ) -> tuple[State, int]:
-    if item.cause == LOST:
+    if item.cause in _LOSSES:
         return State.SUSPECT, now_us
     if item.cause == LET_GO:
         return State.WAITING, now_us

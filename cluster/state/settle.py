@@ -69,6 +69,10 @@ def settle(
             edit.write()
             for first, end in ranges_of(edit, wanted.base, wanted.runs) if op.by_operator else ():
                 note_discarded(context, edit, first, end)
+            if wanted.lost_below > edit.row.lost_below:
+                place = edit.group, edit.topic.id, edit.partition
+                row = replace(flows.read(context.w, *place), lost_below=wanted.lost_below)
+                flows.write(context.w, *place, row)
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
         if edit is not None and context.level >= OPERATOR_ACTIONS.level:
             # The coordinator may not know yet that an operator has settled a record.
@@ -208,7 +212,7 @@ def charge_record(
     delivers the record again as if the item had not been sent.
     """
     offset = item.offset
-    check_cause(item)
+    check_cause(item, context.level)
     if offset < 0:
         raise InvalidArgumentError("an offset must not be negative", metadata={"field": "retries"})
     check_within(edit.topic, edit.partition, edit.state, offset + 1)

@@ -101,3 +101,5 @@ SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")
 TWINS = Feature(6, "telling copies of a cluster apart needs")
 #: Keys and producers have wide limits, and a shorter window also applies to stored keys.
 WIDE_LIMITS = Feature(6, "wide limits of keys and producers need")
+
+BLAME = Feature(7, "charging a crash only to a record that ran alone needs")

@@ -366,7 +366,7 @@ class SubscribeRequest(_message.Message):
     def __init__(self, start: _Optional[_Union[SubscribeStart, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., pause: _Optional[_Union[PauseRequest, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., let_go: _Optional[_Union[LetGo, _Mapping]] = ...) -> None: ...
 
 class SubscribeStart(_message.Message):
-    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs")
+    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     INITIAL_FIELD_NUMBER: _ClassVar[int]
@@ -389,6 +389,7 @@ class SubscribeStart(_message.Message):
     OWN_TOPICS_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     KEY_RUNS_FIELD_NUMBER: _ClassVar[int]
+    ANNOUNCES_SUSPECTS_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     initial: Position
@@ -411,7 +412,8 @@ class SubscribeStart(_message.Message):
     own_topics: bool
     calls: int
     key_runs: bool
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ...) -> None: ...
+    announces_suspects: bool
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ...) -> None: ...
 
 class ReplayOffer(_message.Message):
     __slots__ = ("name", "id", "rate")
@@ -694,7 +696,7 @@ class LetGo(_message.Message):
     def __init__(self, slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms", "has_backlog")
+    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms", "has_backlog", "is_suspect")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -703,6 +705,7 @@ class Delivery(_message.Message):
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
     ACK_INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
     HAS_BACKLOG_FIELD_NUMBER: _ClassVar[int]
+    IS_SUSPECT_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     lease: int
@@ -711,7 +714,8 @@ class Delivery(_message.Message):
     committed: Committed
     ack_interval_ms: int
     has_backlog: bool
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ..., has_backlog: bool = ...) -> None: ...
+    is_suspect: bool
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ..., has_backlog: bool = ..., is_suspect: bool = ...) -> None: ...
 
 class SparseBatch(_message.Message):
     __slots__ = ("slot", "base", "runs", "append_time_us", "append_time_deltas_us", "attempts", "batch")

@@ -31,6 +31,7 @@ class RetryCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RETRY_CAUSE_PARK: _ClassVar[RetryCause]
     RETRY_CAUSE_REJECT: _ClassVar[RetryCause]
     RETRY_CAUSE_LET_GO: _ClassVar[RetryCause]
+    RETRY_CAUSE_SUSPECTED: _ClassVar[RetryCause]
 
 class RecordState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -61,6 +62,7 @@ RETRY_CAUSE_LOST: RetryCause
 RETRY_CAUSE_PARK: RetryCause
 RETRY_CAUSE_REJECT: RetryCause
 RETRY_CAUSE_LET_GO: RetryCause
+RETRY_CAUSE_SUSPECTED: RetryCause
 RECORD_STATE_NONE: RecordState
 RECORD_STATE_WAITING: RecordState
 RECORD_STATE_PARKED: RecordState
@@ -621,7 +623,7 @@ class SettleOp(_message.Message):
     def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ..., by_operator: bool = ...) -> None: ...
 
 class FlowSettle(_message.Message):
-    __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies")
+    __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies", "lost_below")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
@@ -630,6 +632,7 @@ class FlowSettle(_message.Message):
     RUNS_FIELD_NUMBER: _ClassVar[int]
     RETRIES_FIELD_NUMBER: _ClassVar[int]
     TALLIES_FIELD_NUMBER: _ClassVar[int]
+    LOST_BELOW_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     fence: int
@@ -638,7 +641,8 @@ class FlowSettle(_message.Message):
     runs: _containers.RepeatedScalarFieldContainer[int]
     retries: _containers.RepeatedCompositeFieldContainer[RetryItem]
     tallies: _containers.RepeatedCompositeFieldContainer[TalliedRecords]
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., floor: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., retries: _Optional[_Iterable[_Union[RetryItem, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[TalliedRecords, _Mapping]]] = ...) -> None: ...
+    lost_below: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., floor: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., retries: _Optional[_Iterable[_Union[RetryItem, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[TalliedRecords, _Mapping]]] = ..., lost_below: _Optional[int] = ...) -> None: ...
 
 class TalliedRecords(_message.Message):
     __slots__ = ("tally", "chunk", "bits")

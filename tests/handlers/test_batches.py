@@ -101,7 +101,7 @@ async def test_a_batch_is_one_transaction() -> None:
         assert max(sizes) == 5
 
 
-async def test_what_a_killed_member_had_in_a_batch_comes_again_alone() -> None:
+async def test_the_batch_of_a_killed_member_comes_again_uncharged() -> None:
     sizes: list[list[int]] = []
 
     async with TestBus() as bus:
@@ -120,7 +120,7 @@ async def test_what_a_killed_member_had_in_a_batch_comes_again_alone() -> None:
         bus.kill(first)
         bus.include(bill)
         await bus.advance(10)
-        assert sizes == [[1, 1, 1, 1, 1], *[[2]] * 5], "any of the five may have killed it"
+        assert sizes == [[1, 1, 1, 1, 1]] * 2
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -216,7 +216,7 @@ async def test_records_of_a_killed_member_go_to_another() -> None:
         bus.kill(first)
         await bus.settle()
         await bus.advance(120)
-        assert [attempt for _, attempt in by] == [1, 2]  # it may have killed its process: that is charged
+        assert [attempt for _, attempt in by] == [1, 1]  # The record was not known to run alone.
         with pytest.raises(InvalidArgumentError, match="no member 'g-1'; there are: g-"):
             bus.kill(first)
 

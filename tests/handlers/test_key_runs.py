@@ -128,7 +128,7 @@ async def test_the_rest_of_a_run_waits_for_a_retry(bus, sizes, options) -> None:
 
 
 @pytest.mark.parametrize("fault", ["timeout", "own nack", "kill"])
-async def test_other_failures_in_a_run_charge_one_record(bus, fault) -> None:
+async def test_other_failures_in_a_run_repeat_one_record(bus, fault) -> None:
     at_four = {"timeout": lambda _: bus.clock.sleep(99), "own nack": Record.nack}.get(fault)
     member = worker(bus, calls := [], at_four, timeout=2)
     await publish(bus, 10)
@@ -137,7 +137,7 @@ async def test_other_failures_in_a_run_charge_one_record(bus, fault) -> None:
         bus.kill(member)
     worker(bus, calls)
     await bus.advance(30)
-    assert calls == FAILED_ONCE
+    assert calls == ([(n, 1) for n, _ in FAILED_ONCE] if fault == "kill" else FAILED_ONCE)
 
 
 async def test_a_thread_that_nacks_its_record_stops_the_run(bus) -> None:
@@ -215,7 +215,7 @@ async def test_records_that_often_wait_behind_failures_lose_no_attempt(bus, monk
 
 @pytest.mark.parametrize("ordering", ["key", "none"])
 @pytest.mark.parametrize("done", [1, 11])
-async def test_a_crash_charges_the_record_that_had_begun(bus, ordering, done) -> None:
+async def test_a_crash_repeats_only_the_running_record_and_charges_none(bus, ordering, done) -> None:
     @subscriber("wide", group="g", ordering=ordering, prefetch=40)
     async def handle(record: Record) -> None:
         await bus.clock.sleep(1)
@@ -230,7 +230,8 @@ async def test_a_crash_charges_the_record_that_had_begun(bus, ordering, done) ->
     bus.kill(member)
     bus.include(handle)
     await bus.advance(60)
-    assert [record[:3] for record in bus.calls("g") if record.attempt > 1] == [running[:3]]
+    places = [record[:3] for record in bus.calls("g")]
+    assert (len(places), places.count(running[:3]), set(bus.attempts("g"))) == (22, 2, {1})
 
 
 @pytest.mark.parametrize("before", [9, 40])

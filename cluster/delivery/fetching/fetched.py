@@ -55,6 +55,7 @@ class Fetched:
     needs_budget: bool = False
     #: More records wait behind a key of this delivery.
     has_backlog: bool = False
+    is_suspect: bool = False
 
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
         self.whole.append((flow, slices))

@@ -44,6 +44,8 @@ _TENANT_LOOKS = 4
 _SHORT_RUN = 64
 #: Small batches are joined up to this many records even for a member that has fewer credits.
 _MIN_AHEAD = 32
+#: A handler holds at most this many records that were lost before, or as many as it works on at once.
+_FEW_LOST = 16
 
 
 class Skips(Protocol):
@@ -168,7 +170,7 @@ class Selection:
                 offset = flow.next_suspect(self._holder, self._stamp_us) if self._look_at(flow) else None
                 if offset is not None:
                     self._pick_one(flow, offset)
-                    self._holder.alone = True
+                    self._holder.alone = self._fetched.is_suspect = True
                     return self._done()
                 warm.append(flow)
             except NotLoadedError as miss:
@@ -258,9 +260,10 @@ class Selection:
         for at in (*range(turn, len(flows)), *range(turn)):
             if holder.credits <= 0 or self._left <= 0 or self._looked_at >= MOST_LOOKED_AT:
                 break
-            holder.turn, judged = at, flows[at].judged
+            holder.turn, judged, withheld = at, flows[at].judged, 0
             try:
                 if self._look_at(flows[at]):
+                    withheld = self._withhold(flows[at])
                     self._from(flows[at])
             except NotLoadedError as miss:
                 self._group.tell(Cold(flows[at], miss.chunk))
@@ -268,9 +271,28 @@ class Selection:
                 if not self._fetched.records and not self._retries:
                     raise
                 break  # The intact records are sent first, and the next fetch raises the error.
+            finally:
+                holder.credits += withheld
             # A flow that got no time for its filter goes first in the next fetch, or it might starve.
             if not self._fetched.needs_budget or flows[at].judged > judged:
                 holder.turn = at + 1
+
+    def _withhold(self, flow: Flow) -> int:
+        """Take the credits that a handler may not spend on lost records, and return their number.
+
+        If the handler dies too, each of these records has to run alone. Other members are not limited,
+        because they may wait for more records before they settle any.
+        """
+        holder = self._holder
+        if not (flow.lost_below > flow.window.floor and holder.share.is_handler):
+            return 0
+        if flow.next_offset >= flow.lost_below:
+            return 0
+        held = sum(it.end - it.first for it in flow.leases.of(holder))
+        withheld = max(holder.credits - max(holder.concurrency - held, _FEW_LOST - held, 0), 0)
+        holder.credits -= withheld
+        holder.share.has_left_some |= withheld > 0
+        return withheld
 
     @property
     def _left(self) -> int:
@@ -303,6 +325,8 @@ class Selection:
             self._group.tell(Vanished(flow))
             return False
         before = flow.window.floor
+        if flow.lost_below:
+            self._holder.lost_below[flow.key] = flow.lost_below
         if state.start_offset > before and flow.stop > before:
             flow.raise_floor(min(state.start_offset, flow.stop))
             self._group.tell(Trimmed(flow, before, flow.window.floor))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group import lease_recovery, messages
+from holdfast.cluster.delivery.group import blame, lease_recovery, messages
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.sending import Sending
@@ -12,7 +12,6 @@ from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
 from holdfast.storage.damage import DamagedRowError
-from holdfast.v1 import log_pb2
 
 _LOST = "the member's stream ended while it may have worked on this"
 _EXPIRED = "the member said nothing for {} ms while it may have worked on this"
@@ -170,34 +169,35 @@ class Admission:
         state.rebalance_due = True
 
     def lose(self, session: Session, now: float) -> None:
-        """Take back a lost stream's records; unless it is ``blameless``, those it may have begun fail."""
+        """Take back the records of a member that has died."""
         if session.blameless:
             self.take_back(session, now)
         else:
-            self.take_back(session, now, log_pb2.RETRY_CAUSE_LOST, _LOST)
+            self.take_back(session, now, blame.for_loss(self.state, session, _LOST))
 
     def take_back(
         self,
         session: Session,
         now: float,
-        cause: log_pb2.RetryCause = log_pb2.RETRY_CAUSE_UNSPECIFIED,
-        error: str = "",
+        blamed: blame.Blame = blame.NOBODY,
         *,
         keep: float | None = None,
         through: int | None = None,
     ) -> None:
-        """Take back a stream's records; with a cause, charge an attempt to those it may have begun.
+        """Take back a stream's records, and charge those that are blamed.
 
         Args:
             keep: leases that were extended beyond this time stay. With None, extensions are ignored.
             through: the highest lease number to end, or None for all leases.
         """
+        for partition, below in blamed.lost_below:
+            self._progress.note_loss(partition, below, now)
         charged = lease_recovery.give_up(
-            self.state.partitions, session.holder, charge=bool(cause), now=keep, through=through
+            self.state.partitions, session.holder, blamed.suspects, now=keep, through=through
         )
         for partition, each in charged:
             partition.failed(each.offset, session)
-            self._progress.charge(partition, each, cause, now, error)
+            self._progress.charge(partition, each, blamed.cause, now, blamed.error)
         self.state.rebalance_due |= bool(self.state.rebalance.draining)
         self._notifications.wake()
 
@@ -216,19 +216,18 @@ class Admission:
     def end_leases(self, now: float) -> None:
         """End the leases of silent members, and those older than ``max_lease_ms``."""
         state, definition = self.state, self.state.definition
-        expired = log_pb2.RETRY_CAUSE_EXPIRED
         timeout, longest = definition.ack_timeout_ms, definition.max_lease_ms
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
-            # Only silence shows that a caller of Receive died. The cause LOST redelivers its records singly.
-            cause = log_pb2.RETRY_CAUSE_LOST if session.hello.by_calls else expired
-            self.take_back(session, now, cause, _EXPIRED.format(timeout), keep=now)
+            blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), is_silent=True)
+            self.take_back(session, now, blamed, keep=now)
         if longest:
             for session in list(state.members.sessions.values()):
                 through = session.holder.ages.over(now, longest / 1_000)
                 if through:
-                    self.take_back(session, now, expired, _TOO_LONG.format(longest), through=through)
+                    blamed = blame.for_overrun(state, session, _TOO_LONG.format(longest))
+                    self.take_back(session, now, blamed, through=through)
 
     def next_time(self) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""

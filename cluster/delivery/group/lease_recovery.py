@@ -1,9 +1,7 @@
 """Decides what happens to a stream's records when it ends, falls silent, or is replaced.
 
-The records that the member's handlers may have begun are charged, one per handler, because one of them may
-have crashed the member. All other records are delivered again without a charge. A returning member is not
-charged if it is evidently the same process: it claims records, or it is not static and so gets a new id in
-each process. Only a static member that returns without records may have crashed.
+A returning member has not died if it is evidently the same process: it claims records, or it is not static
+and so gets a new id in each process. Only a static member that returns without records may have crashed.
 """
 
 from __future__ import annotations
@@ -12,11 +10,11 @@ from collections.abc import Iterable, Iterator
 
 from holdfast.cluster.delivery.fetching.scheduler import Effort, take_up
 from holdfast.cluster.delivery.group import messages
+from holdfast.cluster.delivery.group.blame import Suspects
 from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
 from holdfast.cluster.delivery.membership.hello import Held
 from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.cluster.delivery.partition.flow import suspects_of
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.storage.damage import DamagedRowError
@@ -27,23 +25,21 @@ from holdfast.v1 import bus_pb2
 def give_up(
     partitions: Iterable[GroupPartition],
     holder: Holder,
+    suspects: Suspects,
     *,
-    charge: bool,
     now: float | None = None,
     through: int | None = None,
 ) -> Iterator[tuple[GroupPartition, Charged]]:
     """End a holder's leases, and yield the records to charge; leases end only as the caller iterates.
 
     Args:
-        charge: whether to charge the records that its handlers may have begun.
+        suspects: the offsets to charge in each partition.
         now: leases that were extended beyond this time stay. With None, extensions are ignored.
         through: the highest lease number to end, or None for all leases.
     """
     if not holder.in_flight:
         return
-    known = list(partitions)
-    suspects = suspects_of(holder, [partition.flow for partition in known]) if charge else {}
-    for partition in known:
+    for partition in list(partitions):
         for charged in partition.flow.drop_member(
             holder, suspects.get(partition.key, ()), now=now, through=through
         ):

@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import backoff_ms
 from holdfast.cluster.state.group_view import stored
+from holdfast.cluster.state.retry_rules import EXPIRED, LOST, NACK, SUSPECTED
 from holdfast.common.missed import recent_loss_in_words
 from holdfast.errors import HoldfastError, LimitExceededError, StorageFullError
 from holdfast.storage import groups, partitions
@@ -28,7 +29,7 @@ from holdfast.v1 import bus_pb2, log_pb2
 _WARN_EVERY_US = 60_000_000
 #: If the disks are full, a failure waits at least this many seconds before its record is retried uncounted.
 _ROOM_WAIT = 5.0
-_RETRIED = (log_pb2.RETRY_CAUSE_NACK, log_pb2.RETRY_CAUSE_EXPIRED, log_pb2.RETRY_CAUSE_LOST)
+_RETRIED = (NACK, EXPIRED, LOST, SUSPECTED)
 
 
 class Progress:
@@ -61,6 +62,12 @@ class Progress:
     ) -> None:
         """Queue a failed attempt, or another change of a record's retry state, for the log."""
         self._settling.charge(Charge(partition.key, charged.offset, cause, charged.queue_id, error), now)
+
+    def note_loss(self, partition: GroupPartition, below: int, now: float) -> None:
+        """Note, in the log too, that a member died or fell silent with records below an offset."""
+        if below > partition.flow.lost_below:
+            partition.flow.lost_below = below
+            self._settling.lost(partition.key, below, now)
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
         """Queue for dead-lettering the records that have no attempt left under the current definition."""

@@ -51,6 +51,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         concurrency: the number of records that the member handles at once.
         calls: the number of parallel calls if the member handles batches; otherwise 0.
         key_runs: the member may be sent several records of a key in one delivery.
+        announces_suspects: the member extends the lease of a suspect when it begins that record alone.
         lets_go: a partition moves away only after the member has confirmed the hand-over.
         prefetch_bytes: the limit that ``Load`` applies, or 0 for no limit.
         welcomed: the member was in the group before its stream broke, and accepts changes made since.
@@ -74,6 +75,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     concurrency: int = 1
     calls: int = 0
     key_runs: bool = False
+    announces_suspects: bool = False
     credits: int = 0
     prefetch_bytes: int = 0
     holding: tuple[Held, ...] = ()
@@ -153,6 +155,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         concurrency=max(start.concurrency, 1),
         calls=min(start.calls, start.concurrency),
         key_runs=start.key_runs,
+        announces_suspects=start.announces_suspects,
         credits=start.credits,
         prefetch_bytes=start.prefetch_bytes,
         holding=_holding(start),

@@ -63,6 +63,10 @@ class Flow(FlowRows):
         """Tell whether a member or its transaction has a record."""
         return (it := self.leases.at(offset)) is not None and holder in (it.holder, it.holder.lender)
 
+    def is_extended(self, holder: Holder) -> bool:
+        """Tell whether a member has extended one of its leases."""
+        return any(self.is_with(holder, offset) for offset in self._extended)
+
     # -- acks and nacks -----------------------------------------------------
 
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
@@ -143,7 +147,7 @@ class Flow(FlowRows):
         now: float | None = None,
         through: int | None = None,
     ) -> list[Charged]:
-        """End the leases of ``holder``, and charge the suspects that ``suspects_of`` chose.
+        """End the leases of ``holder``, and charge the suspects among their records.
 
         Args:
             suspects: the offsets to charge. All other records are delivered again without a charge.
@@ -202,6 +206,7 @@ class Flow(FlowRows):
         """
         kept: list[Range] = []
         self.rewritten_at = 0  # The claims may be of records that were removed since.
+        holder.lost_below[self.key] = self.lost_below
         if before is not None:
             for first, end in ranges:
                 for it in self.leases.take(before, 0, first, end):
@@ -435,9 +440,9 @@ def _within(it: Lease, offsets: Collection[int]) -> list[int]:
 
 
 def suspects_of(holder: Holder, flows: Iterable[Flow]) -> dict[PartitionKey, set[int]]:
-    """Return the records that may be to blame when ``holder`` dies or falls silent, per partition.
+    """Return the records that ``holder`` has probably begun, per partition.
 
-    These are the records it can have begun: the first in order of delivery, as many as it handles at once.
+    These are the first in order of delivery, as many as it handles at once.
     That number is unknown for a client of protocol 0, which is never charged.
     """
     if holder.whole_only:

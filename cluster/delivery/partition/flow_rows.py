@@ -48,6 +48,8 @@ class FlowRows(ABC):
         self.fence = 0
         #: The group's last seek. A redriven copy is skipped if that seek rereads its original.
         self.restart = Restart()
+        #: Records below this offset may have been with a member that died or fell silent; see ``blame``.
+        self.lost_below = 0
         #: The floor the log holds, which lags behind ``window.floor``; the group sets it from results.
         self.durable = 0
         self.window = Settled()
@@ -138,7 +140,7 @@ class FlowRows(ABC):
         self.window.load(floor, ())
         self.retrying.load(())
         self.cursor = self.seen = self.judged = self._passed = floor
-        self.rewritten_at = 0
+        self.rewritten_at = self.lost_below = 0
         self.at_end = False
         self._dying.clear()
         self._extended.clear()
@@ -262,6 +264,11 @@ class FlowRows(ABC):
     def idle(self) -> bool:
         """Tell whether the flow has nothing to deliver to any member, and no pause to report."""
         return self.at_end and not len(self.retrying) and self.pause is None
+
+    @property
+    def next_offset(self) -> int:
+        """Return the offset at which the next delivery of first attempts is likely to begin."""
+        return self.cursor
 
     @property
     def room(self) -> int:

@@ -261,6 +261,10 @@ class KeyedFlow(Flow):
         """Tell whether there is nothing to deliver, not even released records or ready key queues."""
         return super().idle and not self.returned and not self.key_queues.ready
 
+    @property
+    def next_offset(self) -> int:
+        return self.cursor if (ready := self.next_ready()) is None else ready
+
     def suspected(self, holder: Holder) -> list[Lease]:
         """Return the valid leases of ``holder``, except those that wait behind a record of their key."""
         own = [it for it in self.leases if holder in (it.holder, it.holder.lender)]

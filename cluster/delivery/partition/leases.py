@@ -14,6 +14,7 @@ from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol
 
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range, count
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.cluster.delivery.partition.load import Load
@@ -66,11 +67,11 @@ class Holder:
     id: str
     #: The number of records that the member may still be sent.
     credits: int = 0
-    #: The member's number of parallel calls. That many records are suspects if it dies.
+    #: The member's number of parallel calls, times the size of its batches.
     concurrency: int = 1
     #: The member speaks protocol 0, and can read only stored batches.
     whole_only: bool = False
-    #: The member settles a delivery as a whole, so all its records are suspects if it dies.
+    #: The member settles a delivery as a whole, so it may have begun all its records.
     settles_whole: bool = False
     #: The member may be sent several records of a key in one delivery.
     key_runs: bool = False
@@ -87,6 +88,8 @@ class Holder:
     turn: int = 0
     #: The member is handling a suspect, and gets no other record.
     alone: bool = False
+    #: For each flow, its ``lost_below`` as of the member's last fetch.
+    lost_below: dict[PartitionKey, int] = field(default_factory=dict)
     #: A batch waits for more credits until this time; fetch again then.
     linger_until: float | None = None
     #: The start times of the leases, which are used to enforce ``max_lease_ms``.

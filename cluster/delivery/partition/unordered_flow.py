@@ -75,6 +75,10 @@ class UnorderedFlow(Flow):
         """Tell whether there is nothing to deliver, not even released records."""
         return super().idle and not self.returned
 
+    @property
+    def next_offset(self) -> int:
+        return self.returned[0][0] if self.returned else self.cursor
+
     def suspected(self, holder: Holder) -> list[Lease]:
         """Return all unsettled leases of ``holder``, since it may have begun any of them."""
         floor = self.window.floor

@@ -83,6 +83,7 @@ class Portion:
     receipts: list[Receipt] = field(default_factory=list)
     #: The offsets to count under each outcome (tally), as bitmaps by tally and chunk.
     tallies: dict[tuple[log_pb2.Tally, int], int] = field(default_factory=dict)
+    lost_below: int = 0
 
     def note(self, receipt: Receipt) -> None:
         """Attach a receipt, unless it is the one attached last."""
@@ -97,6 +98,7 @@ class Portion:
         for chunk, value in other.chunks.items():
             self.chunks[chunk] = self.chunks.get(chunk, 0) | value
         self.receipts += other.receipts
+        self.lost_below = max(self.lost_below, other.lost_below)
         for key, value in other.tallies.items():
             self.tallies[key] = self.tallies.get(key, 0) | value
 
@@ -108,7 +110,7 @@ class Portion:
     def take(self, limit: int) -> tuple[Portion, int]:
         """Split off up to ``limit`` runs, and return them with their count; receipts go with the last run."""
         self._drop_covered()
-        taken = Portion(self.floor)
+        taken = Portion(self.floor, lost_below=self.lost_below)
         self.floor = None
         runs = 0
         for chunk in sorted(self.chunks):
@@ -144,6 +146,7 @@ class Portion:
         """Write the floor, the runs and the tallies into an operation."""
         if self.floor is not None:
             flow.floor = self.floor
+        flow.lost_below = self.lost_below
         base, runs = runs_of(self.ranges())
         if runs:
             flow.base = base

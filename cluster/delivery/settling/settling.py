@@ -160,6 +160,10 @@ class Settling:
         """Queue a new floor, which settles every offset below it."""
         self._portion(key, now).merge(Portion(floor))
 
+    def lost(self, key: PartitionKey, below: int, now: float) -> None:
+        """Queue the note that a member died or fell silent with records below an offset."""
+        self._portion(key, now).merge(Portion(lost_below=below))
+
     def charge(self, charge: Charge, now: float) -> None:
         """Queue a charge of a record."""
         if charge.receipt is not None:

@@ -91,7 +91,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
         more, size = batches_field(flow.topic, slices)
         parts += more
         length += size
-    rest.lease, rest.has_backlog = fetched.lease, fetched.has_backlog
+    rest.lease, rest.has_backlog, rest.is_suspect = fetched.lease, fetched.has_backlog, fetched.is_suspect
     for picked in fetched.sparse:
         base, runs = picked.runs()
         rest.sparse.add(

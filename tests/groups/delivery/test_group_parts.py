@@ -292,10 +292,8 @@ def test_admission_to_a_full_group_only_replaces_the_stream_of_a_known_member() 
     assert second.ended is None
 
 
-@pytest.mark.parametrize(("orderly", "kept", "charged"), [(True, 0, {}), (False, 3, {KEY: {0}})])
-def test_admission_charges_only_what_a_lost_member_can_have_begun(
-    orderly: bool, kept: int, charged: object
-) -> None:
+@pytest.mark.parametrize(("orderly", "kept"), [(True, 0), (False, 3)])
+def test_admission_notes_a_first_loss_and_charges_nothing(orderly: bool, kept: int) -> None:
     base = Base()
     sending = base.sending()
     part, member = admission(base, sending), base.member("a", sending)
@@ -305,4 +303,5 @@ def test_admission_charges_only_what_a_lost_member_can_have_begun(
     assert member.holder.in_flight == kept
     part.tick(NOW + base.state.context.settings.rejoin)
     assert member.holder.in_flight == 0
-    assert base.settling.charged() == charged
+    assert base.settling.charged() == {}
+    assert base.state.partitions.by_key[KEY].flow.lost_below == kept

@@ -70,9 +70,12 @@ def test_a_release_and_what_is_refused_are_not_charges() -> None:
 
 def test_silence_death_and_the_last_attempt() -> None:
     world, a = one(ack_timeout_ms=5_000, retry=bus_pb2.RetryPolicy(max_attempts=1))
+    a.ack(A, B, C)
+    world.events.clear()
     world.advance(5.1)  # it says nothing
     assert counted(world) == {"expired": 1, "died": 1}
     a.beat()
+    world.publish("t", 0, b"k5")
     world.run()
     world.events.clear()
     a.disconnect()

@@ -637,20 +637,22 @@ def a_paused(client: Client) -> list[bus_pb2.Paused]:
 # -- who is charged ---------------------------------------------------------
 
 
-def test_a_dead_member_is_charged_for_what_it_may_have_begun() -> None:
-    world, a = dying(attempts=2, start={"concurrency": 2})
+def test_records_that_were_lost_twice_travel_alone() -> None:
+    world, a = dying(attempts=2, start={"concurrency": 2, "credits": 3})
     world.publish("t", 0, *(b"%d" % n for n in range(10)))
     world.run()
-    assert len(a.handed) == 10
-    a.ack(("t", 0, 3))
+    a.ack(C)
     a.disconnect()
+    second = Client(world, "second")
+    world.advance(2)
+    second.disconnect()
     b = Client(world, "b", credits=0)
     world.advance(1.4)
     assert world.retries() == {}
     world.advance(0.2)
     assert {at: (row.attempts, row.losses, row.state) for at, row in world.retries().items()} == {
-        0: (1, 1, State.SUSPECT),
-        1: (1, 1, State.SUSPECT),
+        0: (0, 1, State.SUSPECT),
+        1: (0, 1, State.SUSPECT),
     }
     assert b.session is not None
     # What may have killed it travels alone. Only a member that is new takes the other records first.
@@ -664,32 +666,7 @@ def test_a_dead_member_is_charged_for_what_it_may_have_begun() -> None:
     b.ack(("t", 0, 1))
     world.settle_down()
     assert len(b.seen) == 9
-    assert set(b.attempts.values()) == {0, 1}
-
-
-def test_a_record_that_kills_its_process_dies_and_charges_its_neighbours_twice() -> None:
-    world, a = dying(attempts=3, start={"concurrency": 4})
-    world.publish("t", 0, *(b"%d" % n for n in range(8)))
-    world.run()
-    poison = world.values["t", 0, 2]
-    client, deaths = a, 0
-    for n in range(60):
-        bad = [p for p in list(client.handed)[:4] if client.handed[p].value == poison]
-        if bad:
-            client.disconnect()
-            deaths += 1
-            world.advance(2)
-            client = Client(world, f"next{n}", concurrency=4)
-            world.run()
-        elif client.handed:
-            client.ack(next(iter(client.handed)))
-            world.settle_down()
-        else:
-            break
-    assert deaths == 3
-    assert [letter.record.value for letter in world.letters("dead")] == [poison]
-    assert world.settled() == set(range(8))
-    assert max(max(c.attempts.values(), default=0) for c in world.clients.values()) == 2
+    assert set(b.attempts.values()) == {0}
 
 
 def test_nobody_is_charged_for_a_member_that_comes_back() -> None:
@@ -815,7 +792,7 @@ def test_a_new_leader_stops_waiting_when_the_last_awaited_seat_is_deleted() -> N
 
 def test_a_static_member_that_comes_back_with_empty_hands_may_have_died() -> None:
     world, a = one(KEY, start={"concurrency": 1, "static_grace_ms": 60_000})
-    world.publish("t", 0, b"1", b"2")
+    world.publish("t", 0, b"1")
     world.run()
     a.disconnect()
     a.connect()
@@ -933,9 +910,9 @@ def test_a_silent_member_loses_its_records_and_nothing_else(ordering: int) -> No
     for _ in range(4):
         world.advance(3)
         b.beat()
-    rows = {(n, at): row for n in (0, 1) for at, row in world.retries("t", n).items()}
-    assert len(rows) == 1
-    assert next(iter(rows.values())).attempts == 1
+    assert world.retries("t", 0) == world.retries("t", 1) == {}
+    assert a.session is not None
+    assert a.session.holder.in_flight == 0
     assert world.members() == ["a", "b"]
     assert world.owners() == owners
     assert len(world.reshapes()) == entries
@@ -976,10 +953,9 @@ def test_what_is_extended_stays() -> None:
     of = bus_pb2.OffsetRuns(slot=it.slot, lease=it.lease, base=1, runs=[0, 1])
     a.settle(extensions=[bus_pb2.Extension(of=of, by_ms=60_000)])
     world.advance(30)
-    assert set(world.retries()) == {0}
-    a.ack(B)
+    a.ack(A, B)
     world.settle_down()
-    assert 1 in world.settled()
+    assert world.settled() == {1}
 
 
 def test_the_longest_a_record_may_stay() -> None:
