@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from holdfast.database.errors import DatabaseError, no_connection, no_driver, no_transaction
@@ -32,8 +32,8 @@ def of_dialect(connection: Connection, known: Mapping[str, _S]) -> _S:
     return found
 
 
-def through(session: object, work: Callable[[Connection], _T]) -> _T | Awaitable[_T]:
-    """Do it on the session's connection, at once or as an awaitable.
+def through(session: object, work: Callable[[Connection], _T]) -> _T | Coroutine[Any, Any, _T]:
+    """Do it on the session's connection, at once or as a coroutine.
 
     Raises:
         DatabaseError: it is no session of SQLAlchemy's, or there is no SQLAlchemy.
@@ -65,6 +65,13 @@ def execute(connection: Connection, text: str, values: Mapping[str, Any]) -> int
     if connection.dialect.name != "sqlite":
         return work()
     return explained(work, lambda: connection.exec_driver_sql("PRAGMA busy_timeout").scalar_one())
+
+
+def scalar(connection: Connection, text: str, values: Mapping[str, Any]) -> Any:
+    """Return the one value that a query with ``:name`` parameters selects."""
+    from sqlalchemy import text as statement  # noqa: PLC0415
+
+    return connection.execute(statement(text), values).scalar_one()
 
 
 def check_transaction(connection: Connection) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from holdfast.database.errors import no_connection, no_transaction
@@ -54,13 +55,15 @@ def change(connection: sqlite3.Connection, text: str, values: Mapping[str, Any])
     Raises:
         sqlite3.OperationalError: among others when the file is locked, see ``explained``.
     """
-
-    def timeout_ms() -> int:
-        cursor = connection.cursor()
-        cursor.row_factory = None  # whatever rows the connection's owner likes
-        return int(cursor.execute("PRAGMA busy_timeout").fetchone()[0])
-
+    timeout_ms = partial(scalar, connection, "PRAGMA busy_timeout", {})
     return explained(lambda: connection.execute(text, values).rowcount, timeout_ms)
+
+
+def scalar(connection: sqlite3.Connection, text: str, values: Mapping[str, Any]) -> Any:
+    """Return the one value that a query selects."""
+    cursor = connection.cursor()
+    cursor.row_factory = None  # The connection's owner may have chosen another kind of row.
+    return cursor.execute(text, values).fetchall()[0][0]
 
 
 def explained(work: Callable[[], _T], timeout_ms: Callable[[], int]) -> _T:

@@ -8,25 +8,32 @@ Marks are deleted by the group's offsets and by age. Offsets alone would not do.
 its effect may have been committed by an attempt whose acknowledgement was lost: without the mark, to redrive
 it would repeat the effect. And the mark of a redriven record lies below the offset from the start.
 
-A named replay brings records whose marks may have been deleted. The inbox does not know which those are, so
-it rejects a replayed record that has no mark and is older than marks are kept.
+A seek or a named replay brings records whose marks were deleted. So ``prune`` first stores a *horizon*: the
+highest offset and time of append among the marks that it deletes. ``begin`` refuses a record that has no mark
+and is within both. The horizon is a row of the same table with ``-1 - partition`` in the column ``part``. It
+therefore needs no migration, earlier releases ignore it, and deleting a consumer's rows deletes it too.
+
+Earlier releases pruned without a horizon, so a replayed record without a mark is also refused by its age.
 """
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import origin
-from holdfast.database import tables
 from holdfast.database.names import check_table
-from holdfast.database.styles import for_psycopg
 from holdfast.errors import InvalidArgumentError
+from holdfast.inbox.statements import Statements, Steps
+from holdfast.text.places import format_place
+
+logger = logging.getLogger(__name__)
 
 #: The table, unless another name is given.
 TABLE = "holdfast_inbox"
@@ -34,67 +41,12 @@ TABLE = "holdfast_inbox"
 KEEP = 86_400.0
 
 _MAX_CONSUMER = 249
-#: Guards the making of the table.
-_LOCK = 0x686F6C64666173
-
-# The time of append tells records of one offset apart: that of a topic made anew, and that of the one
-# before, whose dead letters may yet be redriven.
-_CREATE = """
-CREATE TABLE IF NOT EXISTS {table} (
-    consumer text NOT NULL,
-    topic text NOT NULL,
-    part integer NOT NULL,
-    off bigint NOT NULL,
-    append_us bigint NOT NULL,
-    at {time} NOT NULL,
-    PRIMARY KEY (consumer, topic, part, off, append_us)
-)
-"""
-
-_BEGIN = """
-INSERT INTO {table} (consumer, topic, part, off, append_us, at)
-VALUES (:consumer, :topic, :part, :off, :append_us, {now})
-ON CONFLICT (consumer, topic, part, off, append_us) DO NOTHING
-"""
-
-_PRUNE = """
-DELETE FROM {table}
-WHERE consumer = :consumer AND topic = :topic AND part = :part AND off < :floor AND at <= {past}
-"""
+#: A crash usually repeats fewer records than this. Each further warning takes ten times as many.
+_MANY_SKIPS = 100
 
 
 class MarkExpiredError(RejectRecord):
-    """Rejects a replayed record whose mark may have been pruned, so that its effect cannot happen twice."""
-
-
-class Statements(NamedTuple):
-    """For one kind of database; parameters are ``:name``."""
-
-    create: str
-    begin: str
-    prune: str
-
-    def for_psycopg(self) -> Statements:
-        """The same as psycopg wants them."""
-        return Statements(*map(for_psycopg, self))
-
-
-def for_postgres(table: str) -> Statements:
-    create = _CREATE.format(table=table, time="timestamptz")
-    return Statements(
-        tables.in_postgres(table, create, _LOCK),
-        _BEGIN.format(table=table, now="clock_timestamp()"),
-        _PRUNE.format(table=table, past="clock_timestamp() - make_interval(secs => :keep)"),
-    )
-
-
-def for_sqlite(table: str) -> Statements:
-    now = "CAST(strftime('%s', 'now') AS INTEGER)"
-    return Statements(
-        _CREATE.format(table=table, time="integer"),
-        _BEGIN.format(table=table, now=now),
-        _PRUNE.format(table=table, past=f"{now} - :keep"),
-    )
+    """Rejects a record whose mark may have been pruned, so that its effect cannot happen twice."""
 
 
 class Marks:
@@ -103,7 +55,7 @@ class Marks:
     Args:
         consumer: the name under which marks are stored. Give each group its own name.
         table: the table's name, optionally with a schema.
-        keep: seconds for which ``prune`` keeps marks, and so how far back a named replay may reach;
+        keep: seconds for which ``prune`` keeps marks, and so how far back a seek or a replay may go;
             ``math.inf``: marks are never deleted.
         now: returns seconds since the Unix epoch.
 
@@ -127,17 +79,68 @@ class Marks:
         self.table = check_table(table)
         self.keep = _checked(keep)
         self._now = now
+        self._skips, self._warn_at = 0, _MANY_SKIPS
 
     def mark(self, record: Record) -> dict[str, Any]:
         """Return the record's mark: its position or, for a redriven record, the original's position."""
-        topic, part, off, append_us = _origin(record)
-        return {
-            "consumer": self.consumer,
-            "topic": topic,
-            "part": part,
-            "off": off,
-            "append_us": append_us,
-        }
+        return self._at(*_origin(record))
+
+    def _at(self, topic: str, part: int, off: int, append_us: int) -> dict[str, Any]:
+        return {"consumer": self.consumer, "topic": topic, "part": part, "off": off, "append_us": append_us}
+
+    def _beginning(self, sql: Statements, record: Record) -> Steps[bool]:
+        """Mark a record, and tell whether it is new.
+
+        A redriven copy is judged by its own position, because its original is often behind the horizon. It
+        gets a mark there too, so that the horizon passes the copy when its marks are deleted.
+        """
+        own = self._at(record.topic, record.partition, record.offset, record.append_time_us)
+        marked = yield sql.begin, own
+        if not marked and (horizon := (yield sql.refusing, own)) is not None:
+            raise self._expired(record, horizon)
+        if marked and (original := self.mark(record)) != own:
+            marked = yield sql.mark_origin, original
+        if marked:
+            self._skips, self._warn_at = 0, _MANY_SKIPS
+        else:
+            self._count_skip(record)
+        return self.is_new(record, marked_now=bool(marked))
+
+    def _pruning(self, sql: Statements, partitions: list[dict[str, Any]]) -> Steps[int]:
+        """Move the horizons, delete the marks behind them, and return the number of those marks."""
+        gone = 0
+        for values in partitions:
+            if (yield sql.add_horizon, values):
+                yield sql.drop_horizons, values
+            gone += yield sql.prune, values
+        return gone
+
+    def _expired(self, record: Record, horizon: int) -> MarkExpiredError:
+        # Lists of dead letters show only the first 200 bytes, so both ways out come before the details.
+        seek = f"holdfast group seek GROUP --topic {record.topic} --partition {record.partition}"
+        mistake, command = "seek forward", f"{seek} --to {horizon + 1}"
+        if record.replay:
+            mistake, command = "cancel the replay", f"holdfast group replay cancel {record.replay}"
+        return MarkExpiredError(
+            f"the inbox has pruned this far (keep={self.keep:g}), so the record may have had its effect. "
+            f"After a mistake, {mistake}; to rebuild, delete the inbox's rows and start again. "
+            f"Mistake: run `{command}`, and discard these dead letters, because a redrive would run them. "
+            f"Rebuild: {self._rebuild}"
+        )
+
+    def _count_skip(self, record: Record) -> None:
+        self._skips += 1
+        if self._skips >= self._warn_at:
+            self._warn_at *= 10
+            text = "inbox %r has skipped %d handled records in a row, the last at %s. To rebuild instead, %s"
+            place = format_place(record.topic, record.partition, record.offset)
+            logger.warning(text, self.consumer, self._skips, place, self._rebuild)
+
+    @property
+    def _rebuild(self) -> str:
+        name = self.consumer.replace("'", "''")
+        delete = f"DELETE FROM {self.table} WHERE consumer = '{name}'"
+        return f"stop the workers, empty your own tables, run `{delete}`, and seek back."
 
     def is_new(self, record: Record, *, marked_now: bool) -> bool:
         """Return whether a record is to be handled, given whether ``begin`` has just inserted its mark.
@@ -148,7 +151,8 @@ class Marks:
         if marked_now and record.replay and self._now() - _origin(record)[3] / 1e6 >= self.keep:
             raise MarkExpiredError(
                 f"replay {record.replay} brings a record that is older than the inbox keeps marks "
-                f"(keep={self.keep:g}), so its effect may have happened already"
+                f"(keep={self.keep:g}), so its effect may have happened already. After a mistake, cancel the "
+                "replay; to rebuild, use an inbox with another name and keep=math.inf"
             )
         return marked_now
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, overload
+from collections.abc import Callable, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
@@ -15,16 +15,21 @@ from holdfast.database.postgres import (
     plain,
     tuple_rows,
 )
-from holdfast.inbox.marks import KEEP, TABLE, Marks, for_postgres
+from holdfast.database.styles import for_psycopg
+from holdfast.inbox.marks import KEEP, TABLE, Marks
+from holdfast.inbox.pending import Pending
+from holdfast.inbox.statements import Statements, Steps, for_postgres, run
 
 if TYPE_CHECKING:
     from holdfast.database.postgres import Async, Sync
+
+_T = TypeVar("_T")
 
 
 class PostgresInbox(Marks):
     """Stores marks of handled records in your PostgreSQL database.
 
-    With an asynchronous psycopg connection, the methods return awaitables.
+    With an asynchronous psycopg connection, the methods return coroutines.
 
     Raises:
         InvalidArgumentError: a name is invalid.
@@ -39,13 +44,14 @@ class PostgresInbox(Marks):
         now: Callable[[], float] = time.time,
     ) -> None:
         super().__init__(consumer, table=table, keep=keep, now=now)
-        self._sql = for_postgres(table).for_psycopg()
+        create, *steps = for_postgres(table)
+        self._sql = Statements(create, *(for_psycopg(_as_query(text)) for text in steps))
 
     @overload
     def create(self, connection: Sync) -> None: ...
     @overload
-    def create(self, connection: Async) -> Awaitable[None]: ...
-    def create(self, connection: Sync | Async) -> Awaitable[None] | None:
+    def create(self, connection: Async) -> Coroutine[Any, Any, None]: ...
+    def create(self, connection: Sync | Async) -> Coroutine[Any, Any, None] | None:
         """Create the table if it does not exist. Concurrent calls are safe.
 
         Raises:
@@ -60,24 +66,22 @@ class PostgresInbox(Marks):
     @overload
     def begin(self, connection: Sync, record: Record) -> bool: ...
     @overload
-    def begin(self, connection: Async, record: Record) -> Awaitable[bool]: ...
-    def begin(self, connection: Sync | Async, record: Record) -> bool | Awaitable[bool]:
+    def begin(self, connection: Async, record: Record) -> Coroutine[Any, Any, bool]: ...
+    def begin(self, connection: Sync | Async, record: Record) -> bool | Coroutine[Any, Any, bool]:
         """Mark the record as handled in the current transaction. Return False if it was handled before.
 
         Waits while another transaction that has begun with the record is open.
 
         Raises:
-            MarkExpiredError: the record is replayed and older than ``keep``; roll the transaction back.
+            MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
             DatabaseError: the connection is in autocommit, outside of ``transaction()``.
             psycopg.Error: the database refused; at REPEATABLE READ and above also when another
                 transaction has handled the record meanwhile.
         """
         if is_async(connection):
-            return self._begin(connection, record)
+            return Pending(self._begin(connection, record))
         check_transaction(plain(connection))
-        with plain(connection).cursor(row_factory=tuple_rows()) as cursor:
-            cursor.execute(self._sql.begin + _RETURNING, self.mark(record))
-            return self.is_new(record, marked_now=cursor.fetchone() is not None)
+        return _run(plain(connection), self._beginning(self._sql, record))
 
     @overload
     def prune(
@@ -94,31 +98,24 @@ class PostgresInbox(Marks):
         floors: Mapping[tuple[str, int], int],
         *,
         keep: Duration | None = None,
-    ) -> Awaitable[int]: ...
+    ) -> Coroutine[Any, Any, int]: ...
     def prune(
         self,
         connection: Sync | Async,
         floors: Mapping[tuple[str, int], int],
         *,
         keep: Duration | None = None,
-    ) -> int | Awaitable[int]:
+    ) -> int | Coroutine[Any, Any, int]:
         """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
 
-        Without ``keep``, the inbox's own ``keep`` applies.
+        Without ``keep``, the inbox's own ``keep`` applies. ``begin`` then refuses the records up to there.
 
         Raises:
             DatabaseError: the connection is not a psycopg connection.
             InvalidArgumentError: the time is out of range.
         """
-        every = list(self.pruned(floors, keep))
-        if is_async(connection):
-            return self._prune(connection, every)
-        gone = 0
-        with plain(connection).cursor(row_factory=tuple_rows()) as cursor:
-            for values in every:
-                cursor.execute(self._sql.prune + _RETURNING, values)
-                gone += len(cursor.fetchall())
-        return gone
+        steps = self._pruning(self._sql, list(self.pruned(floors, keep)))
+        return _run_async(connection, steps) if is_async(connection) else _run(plain(connection), steps)
 
     async def _create(self, connection: Async) -> None:
         async with connection.cursor() as cursor:
@@ -126,18 +123,32 @@ class PostgresInbox(Marks):
 
     async def _begin(self, connection: Async, record: Record) -> bool:
         await check_transaction_async(connection)
-        async with connection.cursor(row_factory=tuple_rows()) as cursor:
-            await cursor.execute(self._sql.begin + _RETURNING, self.mark(record))
-            return self.is_new(record, marked_now=await cursor.fetchone() is not None)
-
-    async def _prune(self, connection: Async, every: list[dict[str, Any]]) -> int:
-        gone = 0
-        async with connection.cursor(row_factory=tuple_rows()) as cursor:
-            for values in every:
-                await cursor.execute(self._sql.prune + _RETURNING, values)
-                gone += len(await cursor.fetchall())
-        return gone
+        return await _run_async(connection, self._beginning(self._sql, record))
 
 
-#: A count of rows is not known yet within a pipeline; rows are.
-_RETURNING = " RETURNING 1"
+def _as_query(text: str) -> str:
+    """Make a change select its number of rows, because ``rowcount`` is not known within a pipeline."""
+    return (
+        text if text.startswith("SELECT") else f"WITH done AS ({text} RETURNING 1) SELECT count(*) FROM done"
+    )
+
+
+def _run(connection: Sync, steps: Steps[_T]) -> _T:
+    with connection.cursor(row_factory=tuple_rows()) as cursor:
+
+        def query(text: str, values: Any) -> Any:
+            return cursor.execute(text, values).fetchall()[0][0]
+
+        return run(steps, query, query)
+
+
+async def _run_async(connection: Async, steps: Steps[_T]) -> _T:
+    answer = None
+    async with connection.cursor(row_factory=tuple_rows()) as cursor:
+        while True:
+            try:
+                text, values = steps.send(answer)
+            except StopIteration as end:
+                return cast("_T", end.value)
+            await cursor.execute(text, values)
+            answer = (await cursor.fetchall())[0][0]

@@ -3,24 +3,29 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, overload
+from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
-from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
-from holdfast.inbox.marks import KEEP, TABLE, Marks, for_postgres, for_sqlite
+from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, scalar, through
+from holdfast.inbox.marks import KEEP, TABLE, Marks
+from holdfast.inbox.pending import Pending
+from holdfast.inbox.statements import Steps, for_postgres, for_sqlite, run
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, MetaData
 
     from holdfast.database.sqlalchemy import Async, Sync
 
+_T = TypeVar("_T")
+
 
 class SqlAlchemyInbox(Marks):
     """Stores marks of handled records through your SQLAlchemy session or connection.
 
-    With an ``AsyncSession`` or ``AsyncConnection``, the methods return awaitables.
+    With an ``AsyncSession`` or ``AsyncConnection``, the methods return coroutines.
 
     With SQLite, a savepoint (``begin_nested``) at the start of a transaction commits when it is released, and
     so does a mark in it. SQLAlchemy's notes on SQLite show how to configure the engine to prevent that.
@@ -50,8 +55,8 @@ class SqlAlchemyInbox(Marks):
     @overload
     def create(self, session: Sync) -> None: ...
     @overload
-    def create(self, session: Async) -> Awaitable[None]: ...
-    def create(self, session: Sync | Async) -> Awaitable[None] | None:
+    def create(self, session: Async) -> Coroutine[Any, Any, None]: ...
+    def create(self, session: Sync | Async) -> Coroutine[Any, Any, None] | None:
         """Create the table if it does not exist, in the session's transaction.
 
         Raises:
@@ -66,23 +71,23 @@ class SqlAlchemyInbox(Marks):
     @overload
     def begin(self, session: Sync, record: Record) -> bool: ...
     @overload
-    def begin(self, session: Async, record: Record) -> Awaitable[bool]: ...
-    def begin(self, session: Sync | Async, record: Record) -> bool | Awaitable[bool]:
+    def begin(self, session: Async, record: Record) -> Coroutine[Any, Any, bool]: ...
+    def begin(self, session: Sync | Async, record: Record) -> bool | Coroutine[Any, Any, bool]:
         """Mark the record as handled in the session's transaction. Return False if it was handled before.
 
         Raises:
-            MarkExpiredError: the record is replayed and older than ``keep``; roll the transaction back.
+            MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
             DatabaseError: the session is in AUTOCOMMIT.
             sqlalchemy.exc.DBAPIError: the database refused.
         """
-        mark = self.mark(record)
 
         def work(connection: Connection) -> bool:
             statements = of_dialect(connection, self._sql)
             check_transaction(connection)
-            return self.is_new(record, marked_now=execute(connection, statements.begin, mark) == 1)
+            return _run(connection, self._beginning(statements, record))
 
-        return through(session, work)
+        result = through(session, work)
+        return result if isinstance(result, bool) else Pending(result)
 
     @overload
     def prune(
@@ -91,17 +96,17 @@ class SqlAlchemyInbox(Marks):
     @overload
     def prune(
         self, session: Async, floors: Mapping[tuple[str, int], int], *, keep: Duration | None = None
-    ) -> Awaitable[int]: ...
+    ) -> Coroutine[Any, Any, int]: ...
     def prune(
         self,
         session: Sync | Async,
         floors: Mapping[tuple[str, int], int],
         *,
         keep: Duration | None = None,
-    ) -> int | Awaitable[int]:
+    ) -> int | Coroutine[Any, Any, int]:
         """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
 
-        Without ``keep``, the inbox's own ``keep`` applies.
+        Without ``keep``, the inbox's own ``keep`` applies. ``begin`` then refuses the records up to there.
 
         Raises:
             DatabaseError: the argument is not a SQLAlchemy session, or its database is not supported.
@@ -110,7 +115,10 @@ class SqlAlchemyInbox(Marks):
         every = list(self.pruned(floors, keep))
 
         def work(connection: Connection) -> int:
-            statements = of_dialect(connection, self._sql)
-            return sum(execute(connection, statements.prune, values) for values in every)
+            return _run(connection, self._pruning(of_dialect(connection, self._sql), every))
 
         return through(session, work)
+
+
+def _run(connection: Connection, steps: Steps[_T]) -> _T:
+    return run(steps, partial(scalar, connection), partial(execute, connection))

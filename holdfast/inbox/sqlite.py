@@ -5,11 +5,16 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TypeVar
 
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
-from holdfast.database.sqlite import change, checked, in_transaction
-from holdfast.inbox.marks import KEEP, TABLE, Marks, for_sqlite
+from holdfast.database.sqlite import change, checked, in_transaction, scalar
+from holdfast.inbox.marks import KEEP, TABLE, Marks
+from holdfast.inbox.statements import Steps, for_sqlite, run
+
+_T = TypeVar("_T")
 
 
 class SqliteInbox(Marks):
@@ -44,13 +49,12 @@ class SqliteInbox(Marks):
         Call it first: a transaction that has read cannot wait for another one that writes.
 
         Raises:
-            MarkExpiredError: the record is replayed and older than ``keep``; roll the transaction back.
+            MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
             DatabaseError: the connection is in no transaction and would not begin one.
             sqlite3.OperationalError: another connection kept writing for longer than the timeout. It is
                 raised at once if this transaction has already read.
         """
-        inserted = change(in_transaction(connection), self._sql.begin, self.mark(record))
-        return self.is_new(record, marked_now=inserted == 1)
+        return _run(in_transaction(connection), self._beginning(self._sql, record))
 
     def prune(
         self,
@@ -61,13 +65,14 @@ class SqliteInbox(Marks):
     ) -> int:
         """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
 
-        Without ``keep``, the inbox's own ``keep`` applies.
+        Without ``keep``, the inbox's own ``keep`` applies. ``begin`` then refuses the records up to there.
 
         Raises:
             DatabaseError: not a connection of ``sqlite3``.
             InvalidArgumentError: the time is out of range.
         """
-        connection = checked(connection)
-        return sum(
-            connection.execute(self._sql.prune, values).rowcount for values in self.pruned(floors, keep)
-        )
+        return _run(checked(connection), self._pruning(self._sql, list(self.pruned(floors, keep))))
+
+
+def _run(connection: sqlite3.Connection, steps: Steps[_T]) -> _T:
+    return run(steps, partial(scalar, connection), partial(change, connection))

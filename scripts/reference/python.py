@@ -35,6 +35,7 @@ _INTERNAL = re.compile(
     r"|is_overdue|release_overdue|wait_for_leases"
     r"|is_outdated|lease|let_go|release_waiting|settled_before|subscription|take_one)"
     r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(count_failed|finish|lock|row|take)|\w+\.(to_)?message"
+    r"|\w+Inbox\.(is_new|mark|pruned)"
 )
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef

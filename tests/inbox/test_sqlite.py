@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session
 from holdfast.client.model.types import Record
 from holdfast.database.sqlalchemy import of_dialect
 from holdfast.errors import InvalidArgumentError
-from holdfast.inbox import DatabaseError, SqlAlchemyInbox, SqliteInbox
+from holdfast.inbox import DatabaseError, MarkExpiredError, SqlAlchemyInbox, SqliteInbox
 
 
 def record(offset: int, *, append_us: int = 1_000, headers: tuple[tuple[str, bytes], ...] = ()) -> Record:
@@ -147,7 +147,10 @@ def test_prune_deletes_what_is_settled_and_old(database: Any) -> None:
     assert inbox.prune(connection, floors) == 0, "a day has not passed"
     assert inbox.prune(connection, floors, keep=0) == 3
     connection.commit()
-    assert [inbox.begin(connection, record(offset)) for offset in range(5)] == [True] * 3 + [False] * 2
+    for offset in range(3):
+        with pytest.raises(MarkExpiredError):
+            inbox.begin(connection, record(offset))
+    assert [inbox.begin(connection, record(offset)) for offset in (3, 4, 5)] == [False, False, True]
     assert not other.begin(connection, record(0))
     assert inbox.prune(connection, {}) == 0
     with pytest.raises(InvalidArgumentError):

@@ -3,21 +3,64 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from holdfast.client.handlers.calls import Calls
+from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.timers import Timer, Timers
+from holdfast.errors import FailedPreconditionError
 
 logger = logging.getLogger(__name__)
 
 #: A ``prune`` receives the group's durable offsets. If it is not a coroutine function, it runs in a thread.
 Prune: TypeAlias = Callable[[dict[Partition, int]], Any]
+PruneWithContext: TypeAlias = Callable[[dict[Partition, int], Context[Any]], Any]
 
 #: The first call comes within these seconds, so that a program that restarts often still prunes.
 _FIRST = 60.0
+
+
+class _NoRecord:
+    """Stands in for the record in the context of a call of ``prune``."""
+
+    given_up = lost = False
+    batch = ()
+
+    @property
+    def record(self) -> NoReturn:
+        raise FailedPreconditionError("the context of prune has a group and a state, but no record")
+
+
+class _Offsets(dict[Partition, int]):
+    """Carries the context with the offsets, because the hooks of a member are chained with one argument."""
+
+    context: Context[Any]
+
+
+def with_context(prune: Any) -> Any:
+    """Return a ``prune`` that requires a second argument as a function of one, and anything else as it is."""
+    if not _takes(prune, 2) or _takes(prune, 1):
+        return prune
+
+    def call(offsets: _Offsets) -> Any:
+        return prune(offsets, offsets.context)
+
+    async def call_async(offsets: _Offsets) -> None:
+        await call(offsets)
+
+    return call_async if inspect.iscoroutinefunction(prune) else call
+
+
+def _takes(function: Any, count: int) -> bool:
+    try:
+        inspect.signature(function).bind(*[None] * count)
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 class Pruning:
@@ -28,6 +71,7 @@ class Pruning:
         every: the seconds between calls.
         committed: the group's durable offsets, as far as they are known here.
         spawn: starts a task.
+        state: returns what the worker's lifespan has yielded.
     """
 
     def __init__(
@@ -36,6 +80,8 @@ class Pruning:
         every: float,
         *,
         name: str,
+        group: str,
+        state: Callable[[], object],
         calls: Calls,
         timers: Timers,
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
@@ -44,6 +90,8 @@ class Pruning:
         self._prune = prune
         self._every = every
         self._name = name
+        self._group = group
+        self._state = state
         self._calls = calls
         self._timers = timers
         self._spawn = spawn
@@ -67,11 +115,14 @@ class Pruning:
         self._task = self._spawn(self._call())
 
     async def _call(self) -> None:
-        floors = dict(self._committed())
+        floors, work = _Offsets(self._committed()), _NoRecord()
+        floors.context = Context(self._group, work, lambda _: work.record, self._state())
         try:
             if floors and self._prune is not None:
                 await self._calls.call(self._prune, floors, self._every)
         except Exception as error:
             text = "%s: prune failed, and is called again in %g s"
             logger.warning(text, self._name, self._every, exc_info=error)
+        finally:
+            work.given_up = True  # A thread may still be running.
         self._timer = self._timers.call_later(self._every, self._due)

@@ -150,6 +150,8 @@ class Runner:
             handler.options.prune,
             handler.options.prune_every,
             name=handler.name,
+            group=handler.options.group,
+            state=lambda: (scope or Scope()).state,
             calls=self._calls,
             timers=self._timers,
             spawn=self._spawn,

@@ -18,7 +18,7 @@ from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.classify import OwnRule
 from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.hooks import Hook
-from holdfast.client.handlers.pruning import Prune
+from holdfast.client.handlers.pruning import Prune, PruneWithContext, with_context
 from holdfast.client.model.groups import (
     OnFilterError,
     Ordering,
@@ -395,7 +395,7 @@ def subscriber(
     ack_timeout: Duration | None = None,
     on_assigned: Hook | None = None,
     on_revoked: Hook | None = None,
-    prune: Prune | None = None,
+    prune: Prune | PruneWithContext | None = None,
     prune_every: Duration = 600.0,
     start: Start | None = None,
     max_unacked: int | None = None,
@@ -451,7 +451,7 @@ def subscriber(
         on_revoked: called with a list of ``(topic, partition)`` after their last record. A partition moves to
             another member when this hook returns, or after the broker's ``delivery.handover_ms``.
         prune: called periodically with the group's committed offsets by ``(topic, partition)``, to delete old
-            marks of an inbox.
+            marks of an inbox. A second parameter gets a ``Context`` with the worker's ``state``.
         prune_every: the seconds between two calls of ``prune``.
         start: where a new group starts: "earliest" (the default), "latest", a time or a cut.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record, in records.
@@ -478,7 +478,7 @@ def subscriber(
         given[name] = _several(given[name])
     for name in ("max_wait", "timeout", "ack_timeout", "prune_every"):
         given[name] = seconds_of(given[name], name)
-    options = Options(**given)
+    options = Options(**given | {"prune": with_context(prune)})
     check_name(group, "group")
     for topic in options.topics:
         check_name(topic, "topics", pattern=True)

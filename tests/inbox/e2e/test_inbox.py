@@ -24,7 +24,7 @@ from sqlalchemy.orm import Session
 import holdfast
 from holdfast.chaos import postgres
 from holdfast.client.model.types import Record
-from holdfast.inbox import DatabaseError, PostgresInbox, SqlAlchemyInbox, SqliteInbox
+from holdfast.inbox import DatabaseError, MarkExpiredError, PostgresInbox, SqlAlchemyInbox, SqliteInbox
 from holdfast.outbox import PostgresOutbox
 
 WORKER = Path(__file__).with_name("inbox_worker.py")
@@ -310,7 +310,10 @@ def test_prune(clean: postgres.Postgres) -> None:
         floors = {("payments", 0): 3, ("orders", 0): 9}
         assert inbox.prune(connection, floors) == 0, "a day has not passed"
         assert inbox.prune(connection, floors, keep=0) == 3
-        assert [inbox.begin(connection, record(n)) for n in range(5)] == [True] * 3 + [False] * 2
+        for offset in range(3):
+            with pytest.raises(MarkExpiredError):
+                inbox.begin(connection, record(offset))
+        assert [inbox.begin(connection, record(offset)) for offset in (3, 4, 5)] == [False, False, True]
 
 
 async def test_asynchronous(clean: postgres.Postgres) -> None:
@@ -326,7 +329,26 @@ async def test_asynchronous(clean: postgres.Postgres) -> None:
         with pytest.raises(DatabaseError):
             await inbox.begin(connection, record(1))
         async with connection.transaction():
-            assert await inbox.begin(connection, record(1)) is True
+            assert await inbox.begin(connection, record(2)) is True
+            with pytest.raises(MarkExpiredError):
+                await inbox.begin(connection, record(1))
+
+
+async def test_a_condition_without_await_raises(clean: postgres.Postgres) -> None:
+    engine = create_async_engine(clean.url)
+    async with (
+        await psycopg.AsyncConnection.connect(clean.dsn) as connection,
+        AsyncSession(engine) as session,
+    ):
+        for inbox, db in ((PostgresInbox("a"), connection), (SqlAlchemyInbox("b"), session)):
+            with pytest.raises(TypeError, match="if await inbox"):
+                bool(inbox.begin(db, record(1)))
+            assert await asyncio.create_task(inbox.begin(db, record(1))) is True
+            cancelled = asyncio.create_task(inbox.begin(db, record(2)))
+            cancelled.cancel()
+            await asyncio.wait([cancelled])
+            assert cancelled.cancelled()
+    await engine.dispose()
 
 
 def test_who_may_make_no_tables_uses_the_one_that_is_there(clean: postgres.Postgres) -> None:

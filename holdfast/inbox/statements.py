@@ -1,0 +1,109 @@
+"""Holds the SQL of an inbox. ``marks`` explains the rules, and puts the statements in order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping
+from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
+
+from holdfast.database import tables
+
+_T = TypeVar("_T")
+#: Yields statements with their parameters, so that all drivers share one logic. It receives the value that a
+#: query selects, or the number of rows that any other statement changes.
+Steps: TypeAlias = Generator[tuple[str, Mapping[str, Any]], Any, _T]
+
+#: Guards the making of the table.
+_LOCK = 0x686F6C64666173
+
+# The time of append tells records of one offset apart: that of a topic made anew, and that of the one
+# before, whose dead letters may yet be redriven.
+_CREATE = """
+CREATE TABLE IF NOT EXISTS {table} (
+    consumer text NOT NULL,
+    topic text NOT NULL,
+    part integer NOT NULL,
+    off bigint NOT NULL,
+    append_us bigint NOT NULL,
+    at {time} NOT NULL,
+    PRIMARY KEY (consumer, topic, part, off, append_us)
+)
+"""
+
+_INSERT = "INSERT INTO {table} (consumer, topic, part, off, append_us, at)"
+_UNLESS_THERE = "ON CONFLICT (consumer, topic, part, off, append_us) DO NOTHING"
+_MARK = "consumer = :consumer AND topic = :topic AND part = :part AND off = :off AND append_us = :append_us"
+_HORIZONS = """{table} AS horizon
+WHERE horizon.consumer = :consumer AND horizon.topic = :topic AND horizon.part = -1 - CAST(:part AS integer)
+"""
+_COVERING = _HORIZONS + "AND horizon.off >= :off AND horizon.append_us >= :append_us"
+_NEW_MARK = """
+CAST(:consumer AS text), CAST(:topic AS text), CAST(:part AS integer), CAST(:off AS bigint),
+CAST(:append_us AS bigint), {now}
+"""
+
+# The conflict alone would miss a mark that a concurrent prune deletes. One snapshot shows either the mark or
+# the horizon that replaced it.
+_BEGIN = f"""
+{_INSERT} SELECT {_NEW_MARK}
+WHERE NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK}) AND NOT EXISTS (SELECT 1 FROM {_COVERING})
+{_UNLESS_THERE}
+"""
+_MARK_ORIGIN = f"{_INSERT} VALUES ({_NEW_MARK}) {_UNLESS_THERE}"
+_REFUSING = f"SELECT max(off) FROM {_COVERING} AND NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK})"
+
+_OLD = "consumer = :consumer AND topic = :topic AND part = :part AND off < :floor AND at <= {past}"
+_ADD_HORIZON = f"""
+{_INSERT} SELECT consumer, topic, -1 - part, max(off), max(append_us), {{now}}
+FROM {{table}} WHERE {_OLD} GROUP BY consumer, topic, part {_UNLESS_THERE}
+"""
+# A topic that was made anew has lower offsets and later times, so a partition can need several horizons.
+_DROP_HORIZONS = f"""
+DELETE FROM {{table}} AS passed
+WHERE consumer = :consumer AND topic = :topic AND part = -1 - CAST(:part AS integer) AND EXISTS (
+    SELECT 1 FROM {_HORIZONS} AND horizon.off >= passed.off AND horizon.append_us >= passed.append_us
+    AND (horizon.off > passed.off OR horizon.append_us > passed.append_us)
+)
+"""
+# More marks may have grown old since the horizon was stored. They stay until a horizon covers them.
+_PRUNE = f"""
+DELETE FROM {{table}} AS mark WHERE {_OLD} AND EXISTS (
+    SELECT 1 FROM {_HORIZONS} AND horizon.off >= mark.off AND horizon.append_us >= mark.append_us
+)
+"""
+_STEPS = (_BEGIN, _MARK_ORIGIN, _REFUSING, _ADD_HORIZON, _DROP_HORIZONS, _PRUNE)
+
+
+class Statements(NamedTuple):
+    """For one kind of database; parameters are ``:name``."""
+
+    create: str
+    begin: str
+    mark_origin: str
+    refusing: str
+    add_horizon: str
+    drop_horizons: str
+    prune: str
+
+
+def for_postgres(table: str) -> Statements:
+    create = _CREATE.format(table=table, time="timestamptz")
+    now, past = "clock_timestamp()", "clock_timestamp() - make_interval(secs => :keep)"
+    steps = (text.format(table=table, now=now, past=past) for text in _STEPS)
+    return Statements(tables.in_postgres(table, create, _LOCK), *steps)
+
+
+def for_sqlite(table: str) -> Statements:
+    now = "CAST(strftime('%s', 'now') AS INTEGER)"
+    steps = (text.format(table=table, now=now, past=f"{now} - :keep") for text in _STEPS)
+    return Statements(_CREATE.format(table=table, time="integer"), *steps)
+
+
+def run(steps: Steps[_T], query: Callable[[str, Any], Any], change: Callable[[str, Any], int]) -> _T:
+    """Execute the steps with a synchronous driver's two functions, and return their result."""
+    answer = None
+    while True:
+        try:
+            text, values = steps.send(answer)
+        except StopIteration as end:
+            return cast("_T", end.value)
+        answer = (query if text.startswith("SELECT") else change)(text, values)

@@ -1,0 +1,139 @@
+"""An inbox refuses exactly the records whose marks it may have pruned, with every driver."""
+
+import re
+import sqlite3
+from contextlib import ExitStack, closing
+
+import psycopg
+import pytest
+import sqlalchemy
+from psycopg import IsolationLevel
+
+from holdfast import Record
+from holdfast.chaos import postgres
+from holdfast.inbox import MarkExpiredError, PostgresInbox, SqlAlchemyInbox, SqliteInbox
+
+DRIVERS = {
+    "sqlite3": SqliteInbox,
+    "psycopg": PostgresInbox,
+    "sqlalchemy-sqlite": SqlAlchemyInbox,
+    "sqlalchemy-postgres": SqlAlchemyInbox,
+}
+
+
+@pytest.fixture(scope="module")
+def server():
+    if postgres.find() is None:
+        pytest.skip(f"inbox in PostgreSQL: {postgres.MISSING}")
+    with postgres.Postgres() as running:
+        yield running
+
+
+class Ledger:
+    def __init__(self, inbox, db):
+        self.inbox, self.db = inbox, db
+        inbox.create(db)
+
+    def sql(self, text):
+        return getattr(self.db, "exec_driver_sql", self.db.execute)(text)
+
+    def judge(self, offset, append_us=1_000, *, topic="payments", partition=0):
+        try:
+            new = self.inbox.begin(self.db, Record(topic, partition, offset, None, b"", 0, append_us))
+        except MarkExpiredError:
+            return "refused"
+        return "new" if new else "skipped"
+
+    def prune(self, floor):
+        return self.inbox.prune(self.db, {("payments", 0): floor}, keep=0)
+
+
+@pytest.fixture(params=DRIVERS)
+def ledger(request):
+    with ExitStack() as stack:
+        if request.param == "sqlite3":
+            db, schema = sqlite3.connect(":memory:"), "main"
+        elif request.param == "psycopg":
+            db, schema = psycopg.connect(request.getfixturevalue("server").dsn), "public"
+        else:
+            is_sqlite = request.param.endswith("sqlite")
+            engine = sqlalchemy.create_engine(
+                "sqlite://" if is_sqlite else request.getfixturevalue("server").url
+            )
+            stack.callback(engine.dispose)
+            db, schema = engine.connect(), "main" if is_sqlite else "public"
+        stack.enter_context(closing(db))
+        yield Ledger(DRIVERS[request.param]("ledger", table=f"{schema}.marks"), db)
+
+
+def test_only_records_behind_the_horizon_are_refused(ledger):
+    assert [ledger.judge(offset) for offset in (0, 1, 3)] == ["new"] * 3
+    assert ledger.prune(2) == 2
+    assert [ledger.judge(offset) for offset in range(5)] == ["refused", "refused", "new", "skipped", "new"]
+    assert ledger.judge(0) == "refused", "a refusal leaves no mark, even without a rollback"
+    assert ledger.judge(0, partition=1) == ledger.judge(0, topic="orders") == "new"
+    other = Ledger(type(ledger.inbox)("audit", table=ledger.inbox.table), ledger.db)
+    assert other.judge(0) == "new"
+
+
+def test_a_prune_that_deletes_nothing_refuses_nothing(ledger):
+    assert ledger.judge(5) == "new"
+    assert ledger.inbox.prune(ledger.db, {("payments", 0): 100}, keep="1h") == 0
+    assert [ledger.judge(4), ledger.judge(5)] == ["new", "skipped"]
+
+
+def test_a_topic_made_anew_runs_and_keeps_the_old_horizon_until_it_passes_it(ledger):
+    ledger.judge(9)
+    ledger.prune(10)
+    assert ledger.judge(0, 2_000) == "new"
+    ledger.prune(1)
+    assert [ledger.judge(0, 2_000), ledger.judge(9), ledger.judge(1, 2_000)] == ["refused", "refused", "new"]
+    ledger.judge(9, 2_000)
+    ledger.prune(10)
+    assert list(map(tuple, ledger.sql("SELECT part, off, append_us FROM marks"))) == [(-1, 9, 2_000)]
+
+
+def test_the_horizon_outlasts_a_lower_floor_and_the_prune_of_an_earlier_release(ledger):
+    ledger.judge(7)
+    ledger.prune(8)
+    ledger.prune(1)
+    ledger.sql("DELETE FROM marks WHERE consumer = 'ledger' AND topic = 'payments' AND part = 0 AND off < 99")
+    assert ledger.judge(7) == "refused"
+
+
+def test_the_error_names_both_ways_on(ledger):
+    ledger.judge(7)
+    ledger.prune(8)
+    with pytest.raises(MarkExpiredError, match="seek GROUP --topic payments --partition 0 --to 8`") as caught:
+        ledger.inbox.begin(ledger.db, Record("payments", 0, 3, None, b"", 0, 1_000))
+    ledger.sql(re.search("`(DELETE .*?)`", str(caught.value))[1])
+    assert ledger.judge(3) == "new"
+
+
+@pytest.mark.parametrize("ledger", ["sqlite3"], indirect=True)
+def test_many_skips_in_a_row_are_logged_ever_more_rarely(ledger, caplog):
+    for offset in range(3):
+        for _ in range(100):
+            ledger.judge(offset)
+    assert not caplog.records
+    for _ in range(950):
+        ledger.judge(2)
+    assert [re.search(r"skipped (\d+)", text)[1] for text in caplog.messages] == ["100", "1000"]
+    assert "DELETE FROM main.marks WHERE consumer = 'ledger'" in caplog.text
+
+
+@pytest.mark.parametrize("level", [IsolationLevel.READ_COMMITTED, IsolationLevel.REPEATABLE_READ])
+def test_a_concurrent_prune_lets_no_record_through(server, level):
+    inbox = PostgresInbox(level.name)
+    with psycopg.connect(server.dsn) as first, psycopg.connect(server.dsn) as second:
+        pruner = Ledger(inbox, first)
+        pruner.judge(0)
+        first.commit()
+        handler = Ledger(inbox, second)
+        second.commit()
+        second.isolation_level = level
+        second.execute("SET lock_timeout = '10s'")
+        assert pruner.prune(1) == 1
+        assert handler.judge(0) == "skipped"
+        first.commit()
+        assert handler.judge(0) == ("refused" if level == IsolationLevel.READ_COMMITTED else "skipped")
