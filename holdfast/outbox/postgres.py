@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, overload
 
 from holdfast.client.model.encoding import Value
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class PostgresOutbox(Rows):
     """Stores records in your PostgreSQL database until a relay publishes them.
 
-    With an asynchronous psycopg connection, the methods return awaitables. The relay needs a synchronous
+    With an asynchronous psycopg connection, the methods return coroutines. The relay needs a synchronous
     connection.
 
     Raises:
@@ -41,8 +41,8 @@ class PostgresOutbox(Rows):
     @overload
     def create(self, connection: Sync) -> None: ...
     @overload
-    def create(self, connection: Async) -> Awaitable[None]: ...
-    def create(self, connection: Sync | Async) -> Awaitable[None] | None:
+    def create(self, connection: Async) -> Coroutine[Any, Any, None]: ...
+    def create(self, connection: Sync | Async) -> Coroutine[Any, Any, None] | None:
         """Create the table if it does not exist. Concurrent calls are safe.
 
         Raises:
@@ -76,7 +76,7 @@ class PostgresOutbox(Rows):
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
         timestamp: Time | None = None,
-    ) -> Awaitable[None]: ...
+    ) -> Coroutine[Any, Any, None]: ...
     def put(
         self,
         connection: Sync | Async,
@@ -87,7 +87,7 @@ class PostgresOutbox(Rows):
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
         timestamp: Time | None = None,
-    ) -> Awaitable[None] | None:
+    ) -> Coroutine[Any, Any, None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 
         Raises:
@@ -104,8 +104,8 @@ class PostgresOutbox(Rows):
     @overload
     def resend(self, connection: Sync, topic: str | None = None) -> int: ...
     @overload
-    def resend(self, connection: Async, topic: str | None = None) -> Awaitable[int]: ...
-    def resend(self, connection: Sync | Async, topic: str | None = None) -> int | Awaitable[int]:
+    def resend(self, connection: Async, topic: str | None = None) -> Coroutine[Any, Any, int]: ...
+    def resend(self, connection: Sync | Async, topic: str | None = None) -> int | Coroutine[Any, Any, int]:
         """Return the rows that were set aside to the relay, and count them. The caller commits."""
         if is_async(connection):
             return self._resend(connection, topic)

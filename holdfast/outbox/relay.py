@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple, Protocol, TypeVar
@@ -61,6 +61,20 @@ class _Publishing(NamedTuple):
     unsent: deque[list[Row]]
 
 
+def _in_turns(rows: Sequence[Row]) -> list[list[Row]]:
+    """Split a topic's rows into the first row of each key, then the second of each key, and so on.
+
+    If the brokers refuse one row of a request, the client sends the others without it. So a key's next row
+    may leave only when the row before it is stored.
+    """
+    turns: dict[int, list[Row]] = {}
+    seen: Counter[bytes | None] = Counter()
+    for row in rows:
+        turns.setdefault(seen[row.key], []).append(row)
+        seen[row.key] += bool(row.key)
+    return list(turns.values())
+
+
 class Relay:
     """Publishes the rows of an outbox in order, and deletes them when they are acknowledged.
 
@@ -81,6 +95,8 @@ class Relay:
             stay.
         batch: the maximum number of rows to read at once.
         poll: the seconds between two reads of an empty outbox.
+        strict_order: let the later rows of a key wait behind its row that is set aside. The relay then sends
+            one row of a key at a time, and rows of different keys may pass each other.
 
     Raises:
         InvalidArgumentError: a number is out of range.
@@ -94,6 +110,7 @@ class Relay:
         *,
         batch: int = 500,
         poll: Duration = 0.5,
+        strict_order: bool = False,
     ) -> None:
         if not 1 <= batch <= _MAX_BATCH:
             raise InvalidArgumentError(f"batch must be 1 to {_MAX_BATCH}", metadata={"field": "batch"})
@@ -107,6 +124,7 @@ class Relay:
         self._connect = connect
         self._batch = batch
         self._poll = poll
+        self._strict_order = strict_order
         self._connection: Any = None
         self._locked = False
         self._resting: dict[str, float] = {}
@@ -196,14 +214,15 @@ class Relay:
         if sum(len(row.value) for row in unsent) > _MAX_UNSENT_BYTES:
             self._drop_unsent()
         busy = {*self._resting, *self._publishing}
-        rows = await self._do(self._outbox.take, self._connection, self._batch, busy)
+        rows = await self._do(self._outbox.take, self._connection, self._batch, busy, self._strict_order)
         if not rows:
             return False
         topics: dict[str, list[Row]] = {}
         for row in rows:
             topics.setdefault(row.topic, []).append(row)
         for topic, its in topics.items():
-            requests = deque(self._requests(its))
+            turns = _in_turns(its) if self._strict_order else [its]
+            requests = deque(request for turn in turns for request in self._requests(turn))
             self._publishing[topic] = _Publishing(
                 asyncio.create_task(self._publish(topic, requests)), requests
             )
@@ -269,8 +288,9 @@ class Relay:
 
     async def _publish(self, topic: str, requests: deque[list[Row]]) -> None:
         """Publish a topic's rows, request after request: none may overtake one that failed."""
+        blocked: set[bytes] = set()
         while requests:
-            some = requests.popleft()
+            some = [row for row in requests.popleft() if row.key not in blocked]
             futures: list[asyncio.Future[Ack]] = []
             for row in some:
                 try:
@@ -295,6 +315,8 @@ class Relay:
                 elif isinstance(result, InvalidArgumentError) and not result.retriable:
                     self._failed[row.id] = describe(result)
                     logger.error("outbox %s: row %d is set aside: %s", self._outbox.table, row.id, result)
+                    if self._strict_order and row.key:
+                        blocked.add(row.key)
                 elif isinstance(result, HoldfastError):
                     stop = stop or result
                 else:

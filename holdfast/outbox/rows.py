@@ -77,6 +77,16 @@ SELECT id, token, topic, rkey, body, headers, created_us FROM (
 WHERE upto - size < :bytes ORDER BY id
 """
 
+# A window's cost does not depend on the planner's statistics, as that of a join with the failed rows would.
+_UNBLOCKED = """
+SELECT id FROM (
+    SELECT id, rkey, failed, count(failed) OVER (PARTITION BY topic, rkey ORDER BY id) AS blockers
+    FROM (SELECT id, topic, rkey, failed FROM {table} WHERE 1 = 1 {others} ORDER BY id LIMIT :span) AS head
+) AS counted
+WHERE failed IS NULL AND (blockers = 0 OR coalesce(length(rkey), 0) = 0) ORDER BY id LIMIT :most
+"""
+_BEYOND = "SELECT id FROM {table} WHERE 1 = 1 {others} ORDER BY id LIMIT 1 OFFSET :span"
+
 
 class Dialect(NamedTuple):
     """What differs between kinds of databases."""
@@ -172,12 +182,24 @@ class Rows:
         connection.commit()
         return locked
 
-    def take(self, connection: Any, most: int, without: Collection[str]) -> list[Row]:
-        """Return the oldest rows, except those of the given topics, without deleting them."""
+    def take(
+        self, connection: Any, most: int, without: Collection[str], strict_order: bool = False
+    ) -> list[Row]:
+        """Return the oldest rows, except those of the given topics, without deleting them.
+
+        Args:
+            strict_order: leave out the rows that follow a failed row of their topic and key.
+        """
         names = {f"t{number}": topic for number, topic in enumerate(sorted(without))}
         others = f"AND topic NOT IN ({', '.join(f':{name}' for name in names)})" if names else ""
-        text = _TAKE.format(table=self.table, others=others)
-        found = self._query(connection, text, {**names, "most": most, "bytes": TAKE_BYTES})
+        values = {**names, "most": most, "bytes": TAKE_BYTES}
+        if strict_order:
+            numbers = self._unblocked(connection, most, others, values) or [-1]
+            # Without the range, PostgreSQL may read the whole backlog to find these rows.
+            others = (
+                f"AND id BETWEEN {numbers[0]} AND {numbers[-1]} AND id IN ({', '.join(map(str, numbers))})"
+            )
+        found = self._query(connection, _TAKE.format(table=self.table, others=others), values)
         connection.commit()
         return [
             Row(
@@ -191,6 +213,16 @@ class Rows:
             )
             for number, token, topic, key, body, headers, created_us in found
         ]
+
+    def _unblocked(self, connection: Any, most: int, others: str, values: Mapping[str, Any]) -> list[int]:
+        """Return the first rows that no failed row holds back, reading only as far as that takes."""
+        unblocked, beyond = (text.format(table=self.table, others=others) for text in (_UNBLOCKED, _BEYOND))
+        span = 2 * most
+        while True:
+            found = self._query(connection, unblocked, {**values, "span": span})
+            if len(found) == most or not self._query(connection, beyond, {**values, "span": span}):
+                return [number for (number,) in found]
+            span *= 8
 
     def finish(self, connection: Any, done: Iterable[int], failed: Mapping[int, str]) -> None:
         """Delete the published rows, and mark the rows that can never be published as failed."""

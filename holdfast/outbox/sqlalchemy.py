@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, overload
 
 from holdfast.client.model.encoding import Value
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class SqlAlchemyOutbox(Rows):
     """Stores records through your SQLAlchemy session until a relay publishes them.
 
-    With an ``AsyncSession`` or ``AsyncConnection``, the methods return awaitables. The relay needs a
+    With an ``AsyncSession`` or ``AsyncConnection``, the methods return coroutines. The relay needs a
     ``Connection``: ``connect=engine.connect``.
 
     Pass your ``MetaData`` as ``metadata``, so that Alembic creates the table and does not drop it.
@@ -40,8 +40,8 @@ class SqlAlchemyOutbox(Rows):
     @overload
     def create(self, session: Sync) -> None: ...
     @overload
-    def create(self, session: Async) -> Awaitable[None]: ...
-    def create(self, session: Sync | Async) -> Awaitable[None] | None:
+    def create(self, session: Async) -> Coroutine[Any, Any, None]: ...
+    def create(self, session: Sync | Async) -> Coroutine[Any, Any, None] | None:
         """Create the table if it does not exist, in the session's transaction.
 
         Raises:
@@ -76,7 +76,7 @@ class SqlAlchemyOutbox(Rows):
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
         timestamp: Time | None = None,
-    ) -> Awaitable[None]: ...
+    ) -> Coroutine[Any, Any, None]: ...
     def put(
         self,
         session: Sync | Async,
@@ -87,7 +87,7 @@ class SqlAlchemyOutbox(Rows):
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
         timestamp: Time | None = None,
-    ) -> Awaitable[None] | None:
+    ) -> Coroutine[Any, Any, None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 
         Raises:
@@ -106,8 +106,8 @@ class SqlAlchemyOutbox(Rows):
     @overload
     def resend(self, session: Sync, topic: str | None = None) -> int: ...
     @overload
-    def resend(self, session: Async, topic: str | None = None) -> Awaitable[int]: ...
-    def resend(self, session: Sync | Async, topic: str | None = None) -> int | Awaitable[int]:
+    def resend(self, session: Async, topic: str | None = None) -> Coroutine[Any, Any, int]: ...
+    def resend(self, session: Sync | Async, topic: str | None = None) -> int | Coroutine[Any, Any, int]:
         """Return the rows that were set aside to the relay, and count them. The caller commits."""
         return through(session, lambda connection: execute(connection, self._resend_sql, {"topic": topic}))
 

@@ -1,0 +1,150 @@
+"""With ``strict_order``, a key's rows wait behind its row that is set aside, in SQLite and PostgreSQL."""
+
+import asyncio
+import random
+import sqlite3
+from contextlib import asynccontextmanager, closing
+from functools import partial
+
+import psycopg
+import pytest
+
+from holdfast import connect
+from holdfast.chaos import postgres
+from holdfast.outbox import PostgresOutbox, Relay, SqliteOutbox
+from holdfast.testing import TestBus
+
+
+@pytest.fixture(scope="module")
+def server():
+    if postgres.find() is None:
+        pytest.skip(f"outbox in PostgreSQL: {postgres.MISSING}")
+    with postgres.Postgres() as running:
+        yield running
+
+
+class Shop:
+    """Holds an outbox whose topics refuse negative numbers."""
+
+    def __init__(self, outbox, open_database, test, bus):
+        self.outbox, self.open, self.test, self.bus = outbox, open_database, test, bus
+
+    def do(self, work):
+        with closing(self.open()) as db:
+            work(db)
+            db.commit()
+
+    def put(self, *rows, topic="a"):
+        self.do(lambda db: [self.outbox.put(db, topic, str(value), key=key) for key, value in rows])
+
+    def log(self, key, topic="a"):
+        return [int(each.value) for each in self.test.records(topic) if each.key == key]
+
+    async def relay(self, **options):
+        """Run a new relay until nothing more can be published."""
+        async with self.running(**options):
+            await self.test.settle()
+
+    @asynccontextmanager
+    async def running(self, **options):
+        relay = Relay(self.bus, self.outbox, self.open, **{"strict_order": True} | options)
+        task = asyncio.create_task(relay.run())
+        try:
+            yield
+        finally:
+            relay.stop()
+            await task
+
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def database(request, tmp_path):
+    if request.param == "sqlite":
+        return SqliteOutbox(), partial(sqlite3.connect, tmp_path / "db")
+    return PostgresOutbox(), partial(psycopg.connect, request.getfixturevalue("server").dsn)
+
+
+@pytest.fixture
+async def shop(database):
+    bus = connect()
+    async with TestBus(bus, patience=60) as test:
+        for topic in "ab":
+            await bus.create_topic(topic, idempotency_ttl_ms="1h")
+            await bus.set_schema(topic, {"minimum": 0})
+        shop = Shop(*database, test, bus)
+        shop.do(lambda db: db.execute("DROP TABLE IF EXISTS holdfast_outbox"))
+        shop.do(shop.outbox.create)
+        yield shop
+
+
+async def test_only_the_key_of_a_refused_row_waits_even_for_a_new_relay(shop):
+    shop.put((b"k", 1), (b"k", -2), (b"k", 3), (b"other", 4), (None, -5), (None, 6))
+    await shop.relay()
+    shop.put((b"k", 7), (b"other", 8), (None, 9))
+    shop.put((b"k", 10), topic="b")
+    async with shop.running():
+        await shop.test.settle()
+        assert [shop.log(key) for key in (b"k", b"other", None)] == [[1], [4, 8], [6, 9]]
+        assert shop.log(b"k", "b") == [10]
+        shop.do(shop.outbox.resend)
+        await shop.test.settle()
+        assert shop.log(b"k") == [1], "the row is refused again"
+        await shop.bus.delete_schema("a")
+        shop.do(shop.outbox.resend)
+        await shop.test.settle()
+    assert shop.log(b"k") == [1, -2, 3, 7]
+
+
+async def test_deleting_the_refused_row_frees_its_key(shop):
+    shop.put((b"k", -1), (b"k", 2))
+    async with shop.running():
+        await shop.test.settle()
+        assert shop.log(b"k") == []
+        shop.do(lambda db: db.execute("DELETE FROM holdfast_outbox WHERE failed IS NOT NULL"))
+        await shop.test.settle()
+    assert shop.log(b"k") == [2]
+
+
+async def test_many_waiting_rows_hide_no_other_key(shop):
+    shop.put((b"k", -1), *[(b"k", number) for number in range(200)], (b"other", 1))
+    await shop.relay(batch=2)
+    assert (shop.log(b"k"), shop.log(b"other")) == ([], [1])
+
+
+async def test_without_the_option_later_rows_pass(shop):
+    shop.put((b"k", -1), (b"k", 2))
+    await shop.relay(strict_order=False)
+    assert shop.log(b"k") == [2]
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_each_key_stops_at_its_first_refused_row_and_ends_in_order(shop, seed):
+    draw = random.Random(seed)
+    rows = [(b"%d" % draw.randrange(6), -n if draw.random() < 0.1 else n) for n in range(1, 60)]
+    wanted = {key: [value for its, value in rows if its == key] for key, _ in rows}
+    shop.put(*rows)
+    await shop.relay(batch=draw.choice([3, 500]))
+    for key, values in wanted.items():
+        first_refused = next((at for at, value in enumerate(values) if value < 0), None)
+        assert shop.log(key) == values[:first_refused]
+    await shop.bus.delete_schema("a")
+    shop.do(shop.outbox.resend)
+    await shop.relay()
+    assert {key: shop.log(key) for key in wanted} == wanted
+
+
+def test_a_backlog_is_not_read_whole_for_each_batch(server):
+    outbox = PostgresOutbox(table="backlog")
+    read = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'backlog'"
+
+    class Uncommitted(psycopg.Connection):
+        def commit(self):
+            """Keep the transaction's statistics."""
+
+    with Uncommitted.connect(server.dsn) as db:
+        outbox.create(db)
+        db.execute(
+            "INSERT INTO backlog (token, topic, rkey, body, headers, created_us) "
+            r"SELECT 'x', 't', 'k', 'x', '\x90', number FROM generate_series(1, 20000) AS number"
+        )
+        assert len(outbox.take(db, 100, [], strict_order=True)) == 100
+        assert db.execute(read).fetchone()[0] < 1_000
