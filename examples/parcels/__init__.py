@@ -1,0 +1,1 @@
+"""A parcel service that carries each change from one table to another exactly once. See README.md."""

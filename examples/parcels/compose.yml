@@ -1,0 +1,60 @@
+# The service with PostgreSQL and one broker: docker compose up --build
+# Production needs three brokers, as in the repository's docker-compose.yml.
+
+x-service: &service
+  # The service `migrate` builds this image. No registry has it.
+  image: parcels:local
+  pull_policy: never
+  restart: unless-stopped
+  environment:
+    DATABASE_URL: postgresql+psycopg://parcels:parcels@postgres/parcels
+    HOLDFAST_ENDPOINTS: broker:7450
+  depends_on:
+    migrate: {condition: service_completed_successfully}
+    apply: {condition: service_completed_successfully}
+
+services:
+  postgres:
+    image: postgres:17
+    restart: unless-stopped
+    environment: {POSTGRES_USER: parcels, POSTGRES_PASSWORD: parcels}
+    healthcheck:
+      test: [CMD, pg_isready, --host, 127.0.0.1, --username, parcels]
+      interval: 2s
+      retries: 30
+    volumes: ["postgres:/var/lib/postgresql/data"]
+  broker:
+    image: holdfast:local
+    pull_policy: never
+    build: ../..
+    restart: unless-stopped
+    volumes: ["broker:/data"]
+  migrate:
+    <<: *service
+    build: {context: ../.., dockerfile: examples/parcels/Dockerfile}
+    command: [alembic, -c, parcels/alembic.ini, upgrade, head]
+    restart: "no"
+    depends_on:
+      postgres: {condition: service_healthy}
+  apply:
+    <<: *service
+    command: [holdfast, apply, parcels/bus.toml, --yes]
+    restart: "no"
+    depends_on:
+      broker: {condition: service_healthy}
+  api:
+    <<: *service
+    command: [uvicorn, "parcels.api:app", --host, 0.0.0.0]
+    ports: ["127.0.0.1:8000:8000"]
+  relay:
+    <<: *service
+    command: [python, -m, parcels.relay]
+  worker:
+    <<: *service
+    command: [holdfast, run, "parcels.worker:create_bus"]
+    # Running calls get 30 seconds to finish.
+    stop_grace_period: 40s
+
+volumes:
+  postgres:
+  broker:

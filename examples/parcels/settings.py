@@ -1,0 +1,7 @@
+"""Reads the settings from the environment. The client itself reads HOLDFAST_ENDPOINTS."""
+
+import os
+
+#: psycopg serves both the asynchronous engines and the relay's synchronous engine.
+DATABASE_URL = os.environ.get("DATABASE_URL", "postgresql+psycopg://parcels:parcels@127.0.0.1/parcels")
+TOPIC = os.environ.get("PARCELS_TOPIC", "parcels")
