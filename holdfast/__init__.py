@@ -90,7 +90,7 @@ if TYPE_CHECKING:
         TopicSummary,
     )
     from holdfast.client.model.payloads import decoder_for
-    from holdfast.client.model.received import Nack, Received
+    from holdfast.client.model.received import Nack, Received, ReceivedList
     from holdfast.client.model.replays import ReplayInfo
     from holdfast.client.model.retry import Retry
     from holdfast.client.model.routes import RecordInRoute, RouteInfo, RouteTrial, RouteVerdict
@@ -180,7 +180,7 @@ _HOMES = {
     "client.options": ("ClientOptions",),
     "client.calls.quotas": ("Quota",),
     "client.model.timers": ("Delayed", "ScheduleInfo"),
-    "client.model.received": ("Nack", "Received"),
+    "client.model.received": ("Nack", "Received", "ReceivedList"),
     "client.model.retry": ("Retry",),
     "client.model.replays": ("ReplayInfo",),
     "client.model.erasure": ("Erased",),
@@ -280,6 +280,7 @@ __all__ = [
     "PublishSummary",
     "Quota",
     "Received",
+    "ReceivedList",
     "Record",
     "RecordInGroup",
     "RecordInRoute",

@@ -13,6 +13,7 @@ from holdfast.storage.port import Reader, Table, Writer
 
 _ROW = struct.Struct(">BIqB")
 _FIXED = 1
+_HAS_LEASE = 2
 
 #: Longest member id, and longest name kept, in bytes of UTF-8.
 MAX_MEMBER_BYTES = 64
@@ -26,6 +27,7 @@ class MemberRow(msgspec.Struct, frozen=True, gc=False):
     fixed: bool  # The member is static: it keeps its id and its partitions across restarts.
     grace_ms: int  # The member stays in the group for this long after its stream has ended.
     joined_at_us: int
+    lease: bytes = b""  # A receiver's `StoredLease` follows the name, from format 10 on.
 
 
 def cut_name(name: str) -> str:
@@ -42,11 +44,11 @@ def read(r: Reader, group: str, member: str) -> MemberRow | None:
 def write(w: Writer, group: str, member: str, row: MemberRow) -> None:
     """Set a member's row; a longer name is cut."""
     name = cut_name(row.name).encode()
-    flags = _FIXED if row.fixed else 0
+    flags = (_FIXED if row.fixed else 0) | (_HAS_LEASE if row.lease else 0)
     w.put(
         Table.MEMBERS,
         _key(group, member),
-        _ROW.pack(flags, row.grace_ms, row.joined_at_us, len(name)) + name,
+        _ROW.pack(flags, row.grace_ms, row.joined_at_us, len(name)) + name + row.lease,
     )
 
 
@@ -87,6 +89,7 @@ def _key(group: str, member: str) -> bytes:
 
 def _decode(value: bytes) -> MemberRow:
     flags, grace_ms, joined, length = _ROW.unpack_from(value)
-    if len(value) != _ROW.size + length:
+    end = _ROW.size + length
+    if len(value) < end or (len(value) > end) != bool(flags & _HAS_LEASE):
         raise StorageError("a member's row has the wrong length")
-    return MemberRow(value[_ROW.size :].decode(), bool(flags & _FIXED), grace_ms, joined)
+    return MemberRow(value[_ROW.size : end].decode(), bool(flags & _FIXED), grace_ms, joined, value[end:])

@@ -21,7 +21,7 @@ from holdfast.cluster.state.measure import measure
 from holdfast.cluster.state.offsets import commit_offsets
 from holdfast.cluster.state.quotas import change_quota
 from holdfast.cluster.state.replay_ops import cancel_replay, change_replay, start_replay
-from holdfast.cluster.state.reshape import reshape
+from holdfast.cluster.state.reshape import hold, reshape
 from holdfast.cluster.state.restore import restore
 from holdfast.cluster.state.rewind import rewind_clock
 from holdfast.cluster.state.rewrite import compacted, rewrite
@@ -108,6 +108,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "commit_offsets": Operation(commit_offsets),
     "put_group": Operation(put_group),
     "reshape": Operation(reshape),
+    "hold": Operation(hold, since.STORED_LEASES),
     "seek_group": Operation(seek_group),
     "delete_group": Operation(delete_group),
     "restore": Operation(restore),

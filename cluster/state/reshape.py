@@ -1,4 +1,4 @@
-"""Applies ReshapeOp, which sets a group's members, its partitions' owners and their first positions."""
+"""Applies the operations that set a group's members, their stored leases, and its partitions' owners."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from holdfast.cluster.state.flow_checks import check_flow_room, check_places, ch
 from holdfast.cluster.state.group_view import group_message, stored, unknown_group
 from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.seek import note_restart, notes_first_position
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError, UnavailableError
 from holdfast.storage import flows, groups, members, partitions, topics
 from holdfast.storage.groups import CommittedOffset, GroupRow
 from holdfast.storage.members import MemberRow
@@ -66,6 +66,20 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
     held = row.held + len(opened)
     groups.write(w, name, GroupRow(held, generation, about.SerializeToString(deterministic=True)))
     return log_pb2.OpResult(group=group_message(w, name, members=False, partitions=False))
+
+
+def hold(context: EntryContext, op: log_pb2.HoldOp) -> log_pb2.OpResult:
+    """Store a lease in its member's row, in place of the previous one.
+
+    Raises:
+        UnavailableError: the member has left the group.
+    """
+    row = members.read(context.w, check_group_name(op.group), check_member_id(op.member, field="member"))
+    if row is None:
+        raise UnavailableError(f"member {op.member!r} has left group {op.group!r}; retry")
+    lease = op.lease.SerializeToString(deterministic=True) if op.lease.records else b""
+    members.write(context.w, op.group, op.member, replace(row, lease=lease))
+    return log_pb2.OpResult()
 
 
 def _check_members(context: EntryContext, op: log_pb2.ReshapeOp) -> None:

@@ -103,3 +103,4 @@ TWINS = Feature(6, "telling copies of a cluster apart needs")
 WIDE_LIMITS = Feature(6, "wide limits of keys and producers need")
 
 BLAME = Feature(7, "charging a crash only to a record that ran alone needs")
+STORED_LEASES = Feature(7, "storing the leases of Receive needs")

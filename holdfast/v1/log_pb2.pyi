@@ -76,7 +76,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -123,6 +123,7 @@ class Op(_message.Message):
     STORE_CHUNKS_FIELD_NUMBER: _ClassVar[int]
     SETTLE_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     ADD_TRACE_FIELD_NUMBER: _ClassVar[int]
+    HOLD_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -170,8 +171,9 @@ class Op(_message.Message):
     store_chunks: StoreChunksOp
     settle_objects: SettleObjectsOp
     add_trace: AddTraceOp
+    hold: HoldOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches", "schema_revision")
@@ -585,6 +587,46 @@ class MemberRow(_message.Message):
     fixed: bool
     grace_ms: int
     def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ...) -> None: ...
+
+class HoldOp(_message.Message):
+    __slots__ = ("group", "member", "lease")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    LEASE_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    member: str
+    lease: StoredLease
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., lease: _Optional[_Union[StoredLease, _Mapping]] = ...) -> None: ...
+
+class StoredLease(_message.Message):
+    __slots__ = ("session", "number", "request_id", "began_us", "records")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_US_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    session: str
+    number: int
+    request_id: str
+    began_us: int
+    records: _containers.RepeatedCompositeFieldContainer[LeasedRecords]
+    def __init__(self, session: _Optional[str] = ..., number: _Optional[int] = ..., request_id: _Optional[str] = ..., began_us: _Optional[int] = ..., records: _Optional[_Iterable[_Union[LeasedRecords, _Mapping]]] = ...) -> None: ...
+
+class LeasedRecords(_message.Message):
+    __slots__ = ("topic_id", "partition", "offsets", "fence", "due_us", "until_us")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    FENCE_FIELD_NUMBER: _ClassVar[int]
+    DUE_US_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_US_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    fence: int
+    due_us: int
+    until_us: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., fence: _Optional[int] = ..., due_us: _Optional[int] = ..., until_us: _Optional[int] = ...) -> None: ...
 
 class OwnerChange(_message.Message):
     __slots__ = ("topic_id", "partition", "member")

@@ -75,6 +75,7 @@ PUBLIC = [
     "PublishSummary",
     "Quota",
     "Received",
+    "ReceivedList",
     "RecordInRoute",
     "ReplayInfo",
     "Erased",

@@ -12,6 +12,7 @@ from holdfast import GroupDefinition
 from holdfast.client.consuming.member_stream import MemberStream
 from holdfast.client.consuming.membership import Membership
 from holdfast.cluster.levels import LATEST
+from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.errors import InternalError, UnavailableError
 from holdfast.v1 import bus_pb2
 from tests.support.sim_callers import OPTIONS
@@ -21,8 +22,8 @@ from tests.support.sim_stage import Stage
 class Scene(Stage):
     """Has ten records of one key in the topic ``t``."""
 
-    def __init__(self):
-        super().__init__(level=LATEST)
+    def __init__(self, level):
+        super().__init__(level=level)
         self.admin = self.program("admin")
         self.do(lambda bus: bus.create_topic("t", partitions=1))
         self.do(lambda bus: bus.publish_many("t", range(10), ["k"] * 10))
@@ -86,8 +87,8 @@ class Scene(Stage):
 
 
 @pytest.fixture
-def scene():
-    made = Scene()
+def scene(request):
+    made = Scene(getattr(request, "param", LATEST))
     yield made
     made.front.close()
     assert made.front.loops.errors == []
@@ -232,9 +233,10 @@ def test_a_following_replay_leaves_a_frozen_leader_soon_after_the_election(scene
     assert seen == list(range(11))
 
 
+@pytest.mark.parametrize("scene", [STORED_LEASES.level - 1], indirect=True)
 @pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_PARTITION])
 @pytest.mark.parametrize("then", ["ack", "nack", "release", "extend", "silence"])
-def test_a_lease_of_receive_outlasts_a_planned_change_of_leader(scene, ordering, then):
+def test_an_unstored_lease_outlasts_a_planned_change_of_leader(scene, ordering, then):
     held = scene.receive(1, definition={"topics": ["t"], "ordering": ordering, "ack_timeout_ms": 20_000})
     token, attempt = held[0].token, held[0].record.attempts
     scene.do(lambda bus: bus.transfer_leadership())
@@ -256,6 +258,7 @@ def test_a_lease_of_receive_outlasts_a_planned_change_of_leader(scene, ordering,
     assert scene.settle(nacks=[{"token": token}]) == ["LEASE_EXPIRED"]
 
 
+@pytest.mark.parametrize("scene", [STORED_LEASES.level - 1, LATEST], indirect=True)
 @pytest.mark.parametrize(
     ("when", "by", "longest", "lasts"), [("before", 9, 0, 9), ("after", 1, 0, 5), ("after", 60, 8, 8)]
 )

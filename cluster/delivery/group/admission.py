@@ -57,6 +57,10 @@ class Admission:
             session.end(LimitExceededError(f"group {state.name!r} has {most} members, which is the maximum"))
             return
         earlier, seated = present.arrive(session)
+        if earlier is not None and earlier.stored is not None and session.hello.by_calls:
+            # A receiver takes over the lease that this leader has restored for its caller.
+            session.holder, session.stored, session.renewed = earlier.holder, earlier.stored, earlier.renewed
+            session.holder.gone, earlier = False, None
         self._sending.add(session)
         self.timeouts.add(session, state.definition)
         if earlier is not None:
@@ -198,6 +202,8 @@ class Admission:
         for partition, each in charged:
             partition.failed(each.offset, session)
             self._progress.charge(partition, each, blamed.cause, now, blamed.error)
+        if session.stored is not None:
+            session.notify()  # Its receiver rewrites the stored lease.
         self.state.rebalance_due |= bool(self.state.rebalance.draining)
         self._notifications.wake()
 

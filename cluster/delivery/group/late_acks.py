@@ -3,8 +3,9 @@
 The leader may have changed, or the record may be with somebody else by now. It was handled all the same:
 it is settled, unless the group was sent back, or its partition has moved. Then it is to be handled anew.
 
-Before a planned change of leader, a lease of Receive is *stored*: its record is parked with a note that names
-the lease. While it stays parked, the holder can also nack and extend it, whoever owns the partition.
+Below feature level 7, member rows store no leases. Before a planned change of leader, the records of Receive
+are then parked with a note that names the lease. While a record stays parked, the holder can also nack and
+extend it, whoever owns the partition.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ class Handled(NamedTuple):
         fence: of the partition, when the record was handed out.
         created_us: when the group was made.
         note: the error text with which its lease would have been stored.
+        lease: the session and the number of that lease.
         kind: the kind of a nack, or None for an ack. An extension parks the record again.
     """
 
@@ -48,6 +50,7 @@ class Handled(NamedTuple):
     fence: int
     created_us: int
     note: str = ""
+    lease: tuple[str, int] = ("", 0)
     kind: int | None = None
     delay_ms: int | None = None
     error: str = ""
@@ -69,9 +72,13 @@ def settle_late(
     """
     refused: list[tuple[Handled, HoldfastError]] = []
     with state.context.read() as reader:
-        for record in handled:
+        for record in sorted(handled, key=lambda each: each.offset):
             stored_us = _stored_at(state, reader, record)
             error = None if stored_us else _why_not(state, reader, record)
+            if error is None and _overtakes(state, record, is_parked=bool(stored_us)):
+                error = LeaseExpiredError(
+                    "an earlier record of the partition comes again, and this one follows"
+                )
             if error is not None:
                 refused.append((record, error))
                 continue
@@ -126,3 +133,17 @@ def _why_not(state: GroupState, reader: Reader, record: Handled) -> HoldfastErro
     ):
         return NotDeliveredError(f"offset {record.offset} was not delivered")
     return None
+
+
+def _overtakes(state: GroupState, record: Handled, *, is_parked: bool) -> bool:
+    """Tell whether a late ack would leave an earlier record of its partition as the one handled last."""
+    partition = state.partitions.by_key[record.key]
+    flow, owner = partition.flow, state.members.sessions.get(partition.owner)
+    if not state.owned or record.kind is not None or record.offset in flow.window:
+        return False
+    if record.offset > flow.window.floor:
+        return True
+    if is_parked or owner is None or not owner.holder.lease or flow.leases.at(record.offset) is not None:
+        return False
+    # Earlier records may have been delivered again since, without this one.
+    return record.lease != (owner.id if owner.stored is None else owner.stored.session, owner.holder.lease)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.delivery.group import stored_leases
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
@@ -118,6 +119,7 @@ class Loading:
             # The group was deleted before these streams had seats; joining again may define it anew.
             for session in state.members.sessions.values():
                 session.end(UnavailableError(f"group {state.name!r} was deleted meanwhile; join it again"))
+        is_first = state.members.empty
         self.take_group(rows, now)
         self._decide(rows, now)
         state.broken = found if isinstance(found, HoldfastError) else None
@@ -125,6 +127,9 @@ class Loading:
             state.missing = missing
             state.reassign()
         self._take_flows(topics, rows, now)
+        if is_first:
+            leases = {member: row.lease for member, row in rows.members if row.lease}
+            stored_leases.restore(state, leases, self._since, now)
         with state.context.read() as reader:
             self._progress.warn_of_missed(reader)
         self._dead_lettering.look_for_room()
@@ -208,7 +213,7 @@ class Loading:
                 partition.flow.redefine(rows.definition)
             self._admission.timeouts.redefined(now, rows.definition)
             state.reassign()
-        first = not state.members.seats and not state.members.sessions
+        first = state.members.empty
         for lost in state.members.load(rows.members, self._since if first else now, inherited=first):
             self._admission.lose(lost, now)
         if first and rows.members and not state.owned:

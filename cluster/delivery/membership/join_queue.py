@@ -11,10 +11,10 @@ from collections.abc import Collection
 from holdfast.cluster.delivery.log.group_rows import no_topic
 from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.cluster.group_definition import Definition, check, completed, conflict, to_message
+from holdfast.cluster.group_definition import Definition, check, completed, conflict, sources_of, to_message
 from holdfast.cluster.names import replay_of
 from holdfast.cluster.state.replay_view import unknown_replay
-from holdfast.errors import HoldfastError, UnknownGroupError
+from holdfast.errors import GroupConflictError, HoldfastError, UnknownGroupError
 from holdfast.v1 import bus_pb2, log_pb2
 
 
@@ -67,7 +67,8 @@ class JoinQueue:
                     if implicit and has is not None and session.hello.definition is None:
                         wanted = _with_topics(session.hello, has)
                     else:
-                        wanted = _wanted(session.hello, has, replaceable=implicit and empty and not welcome)
+                        replaceable = implicit and empty and not welcome
+                        wanted = _wanted(session.hello, has, implicit=implicit, replaceable=replaceable)
                 except HoldfastError as error:
                     session.end(error)
                 else:
@@ -121,7 +122,23 @@ def _with_topics(hello: Hello, has: Definition) -> log_pb2.PutGroupOp | None:
     return log_pb2.PutGroupOp(group=hello.group, definition=to_message(check(definition)), implicit=True)
 
 
-def _wanted(hello: Hello, has: Definition | None, *, replaceable: bool) -> log_pb2.PutGroupOp | None:
+def conflict_of_call(
+    asked: bus_pb2.GroupDefinition, has: Definition, *, implicit: bool
+) -> GroupConflictError | None:
+    """Return the error for a call of ``Receive`` that cannot work with its group, or None.
+
+    Each call repeats its definition, so the stored options win; otherwise no operator could change them. A
+    group that reads none of the caller's topics is somebody else's. An implicit group has to fit entirely,
+    because the caller's grants were checked for its own topics only.
+    """
+    own = sources_of(asked)
+    shares = any(map(has.reads, own.topics)) or any(map(own.reads, (*has.topics, *has.patterns)))
+    return conflict(asked, has, fixed_only=not implicit and (shares or has.names_all_of(own)))
+
+
+def _wanted(
+    hello: Hello, has: Definition | None, *, implicit: bool, replaceable: bool
+) -> log_pb2.PutGroupOp | None:
     """Build the operation that defines the group as a member asks; None if the group already fits.
 
     Raises:
@@ -132,7 +149,12 @@ def _wanted(hello: Hello, has: Definition | None, *, replaceable: bool) -> log_p
         asked = bus_pb2.GroupDefinition(topics=hello.topics)
     if has is not None:
         more = hello.own_topics is not None and not replaceable
-        error = None if asked is None else conflict(asked, has, fixed_only=hello.welcomed, may_read_more=more)
+        if asked is None:
+            return None
+        if hello.by_calls:
+            error = conflict_of_call(asked, has, implicit=implicit)
+        else:
+            error = conflict(asked, has, fixed_only=hello.welcomed, may_read_more=more)
         if error is None:
             return None
         if not replaceable or hello.definition is None:

@@ -28,6 +28,7 @@ class Seat:
         waited: the member has been away too long to reclaim its records, and keeps only its seat.
         over: the next change removes the seat, because a non-static member left or the grace period ended.
         inherited: an earlier leader stored the seat, so the member may have valid leases of that leader.
+        leased_until: the ghost has a stored lease of ``Receive``, which keeps the seat until this time.
     """
 
     member: str
@@ -40,6 +41,7 @@ class Seat:
     waited: bool = False
     over: bool = False
     inherited: bool = False
+    leased_until: float = 0.0
 
 
 class Members:
@@ -87,6 +89,7 @@ class Members:
             return earlier, False
         earlier = earlier or seat.ghost
         seat.session, seat.ghost, seat.over, seat.waited = session, None, False, False
+        seat.leased_until = 0.0
         self._away.pop(member, None)
         return earlier, True
 
@@ -152,7 +155,7 @@ class Members:
         return all(
             seat.waited or seat.away_since > since or (seat.session is not None and seat.session.welcomed)
             for seat in self.seats.values()
-            if seat.inherited
+            if seat.inherited and not seat.leased_until
         )
 
     @property
@@ -213,7 +216,7 @@ class Members:
             self._away.pop(seat.member, None)
 
     def _waits(self, seat: Seat) -> float:
-        return seat.away_since + min(self._rejoin, seat.grace_ms / 1_000)
+        return max(seat.away_since + min(self._rejoin, seat.grace_ms / 1_000), seat.leased_until)
 
     def _ends(self, seat: Seat) -> float:
-        return seat.away_since + seat.grace_ms / 1_000
+        return max(seat.away_since + seat.grace_ms / 1_000, seat.leased_until)

@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.load import Load
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.errors import HoldfastError
-from holdfast.v1 import bus_pb2
+from holdfast.v1 import bus_pb2, log_pb2
 
 #: With this many messages queued for a client that does not read, its requests are not read either.
 MAX_WAITING = 1_024
@@ -41,6 +41,7 @@ class Session:
         standing: the paused partitions and their reasons, as last sent to the member.
         confirmed: the numbers of durable Settles without refusals that the member has yet to be sent.
         offer: the last offer of a named replay that was sent, if any.
+        stored: a receiver's latest lease, if its member row stores that.
         ended: the error with which the stream must end, if any.
     """
 
@@ -75,6 +76,7 @@ class Session:
         self.standing: dict[PartitionKey, Pause] = {}
         self.confirmed: list[int] = []
         self.offer: bus_pb2.ReplayOffer | None = None
+        self.stored: log_pb2.StoredLease | None = None
         self.ended: HoldfastError | None = None
         self._told: deque[bus_pb2.SubscribeResponse] = deque()
 

@@ -42,7 +42,7 @@ from holdfast.client.model.groups import (
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.monitoring import Activity, StuckRecord, Summary
 from holdfast.client.model.positions import Place, TimeBasis
-from holdfast.client.model.received import Nack, Received
+from holdfast.client.model.received import Nack, ReceivedList
 from holdfast.client.model.replays import ReplayInfo
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
 from holdfast.client.model.schemas import SchemaInfo, SchemaReport
@@ -846,27 +846,40 @@ class BlockingCalls:
         *,
         wait: Duration = 0,
         definition: GroupDefinition | None = None,
+        acks: Iterable[str] = (),
+        nacks: Iterable[Nack] = (),
         request_id: str | None = None,
         timeout: Duration | None = None,
-    ) -> list[Received]:
+    ) -> ReceivedList:
         """Lease the next records of a group, and return them; an empty list if there are none.
 
         Args:
             max_records: the maximum number of records, up to 1,000. A response also ends at 256 KiB.
             wait: seconds to wait for a first record, up to 60.
-            definition: creates the group if it does not exist.
+            definition: creates the group if it does not exist. After that, the stored options apply.
+            acks: the tokens of earlier records that were handled. They are settled first, as by ``settle``,
+                and the result's ``refused`` names those that were refused.
+            nacks: the earlier records that were not handled.
             request_id: up to 64 characters. A repeated call with the same id gets the same records. The
                 default is a new id.
             timeout: seconds in addition to ``wait``.
 
         Raises:
             UnknownGroupError: the group does not exist, and there is no definition.
+            GroupConflictError: the group has another ordering, or reads none of the definition's topics.
             FailedPreconditionError: the group is `at_most_once` or `exactly_once`, which need a member.
             StorageError: the only records left are in a missing or damaged object of the archive.
         """
         return self._inner.run(
             self._client.receive(
-                group, max_records, wait=wait, definition=definition, request_id=request_id, timeout=timeout
+                group,
+                max_records,
+                wait=wait,
+                definition=definition,
+                acks=acks,
+                nacks=nacks,
+                request_id=request_id,
+                timeout=timeout,
             )
         )
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import U32, check_count, to_whole
-from holdfast.client.model.received import Nack, Received, from_received, to_failed, to_ms
+from holdfast.client.model.received import Nack, ReceivedList, from_received, to_failed, to_ms
 from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import from_result
@@ -39,31 +39,39 @@ class ReceiveCalls(Calls):
         *,
         wait: Duration = 0,
         definition: GroupDefinition | None = None,
+        acks: Iterable[str] = (),
+        nacks: Iterable[Nack] = (),
         request_id: str | None = None,
         timeout: Duration | None = None,
-    ) -> list[Received]:
+    ) -> ReceivedList:
         """Lease the next records of a group, and return them; an empty list if there are none.
 
         Args:
             max_records: the maximum number of records, up to 1,000. A response also ends at 256 KiB.
             wait: seconds to wait for a first record, up to 60.
-            definition: creates the group if it does not exist.
+            definition: creates the group if it does not exist. After that, the stored options apply.
+            acks: the tokens of earlier records that were handled. They are settled first, as by ``settle``,
+                and the result's ``refused`` names those that were refused.
+            nacks: the earlier records that were not handled.
             request_id: up to 64 characters. A repeated call with the same id gets the same records. The
                 default is a new id.
             timeout: seconds in addition to ``wait``.
 
         Raises:
             UnknownGroupError: the group does not exist, and there is no definition.
+            GroupConflictError: the group has another ordering, or reads none of the definition's topics.
             FailedPreconditionError: the group is `at_most_once` or `exactly_once`, which need a member.
             StorageError: the only records left are in a missing or damaged object of the archive.
         """
         check_count(max_records, "max_records", U32)
+        outcomes = _to_settle(acks, nacks)
         request = bus_pb2.ReceiveRequest(
             group=group,
             max_records=max_records,
             wait_ms=to_whole(to_ms(wait, "wait"), "wait"),
             definition=None if definition is None else to_definition(definition),
             request_id=request_id or self._effects.transaction_id().hex(),
+            settle=outcomes if outcomes.acks or outcomes.nacks else None,
         )
         seconds = to_seconds(timeout, self.options.timeout)
         await check_filter_level(self._connected, request.definition, seconds)
@@ -73,7 +81,10 @@ class ReceiveCalls(Calls):
         )
         if answer.HasField("notice"):
             logger.warning("group %s: %s", group, answer.notice.text)
-        return from_received(answer)
+        settled = answer.settled
+        if request.HasField("settle") and not answer.HasField("settled"):  # The broker is of an old release.
+            settled = await self._connected.call(_SETTLE, outcomes, timeout)
+        return ReceivedList(from_received(answer), _refused(settled))
 
     async def settle(
         self,
@@ -93,10 +104,17 @@ class ReceiveCalls(Calls):
         Raises:
             InvalidArgumentError: a limit is exceeded; nothing was settled.
         """
-        if isinstance(acks, str):
-            raise InvalidArgumentError("acks must be a list of tokens, not one", metadata={"field": "acks"})
-        request = bus_pb2.SettleRequest(acks=list(acks), nacks=[to_failed(nack) for nack in nacks])
+        request = _to_settle(acks, nacks)
         for token, duration in (extensions or {}).items():
             request.extensions.add(token=token, by_ms=to_ms(duration, "extensions"))
-        answer = await self._connected.call(_SETTLE, request, timeout)
-        return {each.token: from_result(each.error) for each in answer.refused}
+        return _refused(await self._connected.call(_SETTLE, request, timeout))
+
+
+def _to_settle(acks: Iterable[str], nacks: Iterable[Nack]) -> bus_pb2.SettleRequest:
+    if isinstance(acks, str):
+        raise InvalidArgumentError("acks must be a list of tokens, not one", metadata={"field": "acks"})
+    return bus_pb2.SettleRequest(acks=list(acks), nacks=[to_failed(nack) for nack in nacks])
+
+
+def _refused(answer: bus_pb2.SettleResponse) -> dict[str, HoldfastError]:
+    return {each.token: from_result(each.error) for each in answer.refused}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Literal
 
 from holdfast.client.model.times import Duration, duration_us
 from holdfast.client.model.types import Record
-from holdfast.errors import InvalidArgumentError
+from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
 _KINDS = {
@@ -30,6 +31,20 @@ class Received:
     record: Record
     token: str
     ack_timeout: float
+
+
+class ReceivedList(list[Received]):
+    """Lists the records of one call of ``receive``.
+
+    Attributes:
+        refused: the error of each token in the call's ``acks`` and ``nacks`` that was refused.
+    """
+
+    def __init__(
+        self, records: Iterable[Received] = (), refused: dict[str, HoldfastError] | None = None
+    ) -> None:
+        super().__init__(records)
+        self.refused = refused or {}
 
 
 @dataclass(frozen=True, slots=True)

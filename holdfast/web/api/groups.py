@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping, Sequence
 from typing import Annotated, Any, Generic, Literal, Self, TypeVar
 
 from fastapi import APIRouter, Query, Request, Response
@@ -19,8 +19,8 @@ from pydantic import (
 from pydantic.functional_validators import ModelWrapValidatorHandler
 
 import holdfast
-from holdfast import GroupDefinition, Received
-from holdfast.errors import HoldfastError
+from holdfast import GroupDefinition, ReceivedList
+from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.settings.groups import ACK_TIMEOUT_BOUNDS
 from holdfast.text.durations import parse_seconds
 from holdfast.web import errors
@@ -58,7 +58,7 @@ router = APIRouter(tags=["consume"])
 
 
 class Definition(Strict):
-    """Creates the group if it does not exist. An existing group must agree with what is given.
+    """Creates the group if it does not exist. After that, the group's stored options apply.
 
     `holdfast group create` has further settings, such as retries, dead letters and filters.
     """
@@ -75,8 +75,21 @@ class Definition(Strict):
             self.ack_timeout = read_seconds(self.ack_timeout, "ack_timeout", _MIN_LEASE, _MAX_LEASE)
 
 
+class Nack(Strict):
+    """A record that was not handled. `retry` charges an attempt, and `reject` makes it a dead letter."""
+
+    token: str
+    error: str = ""
+    kind: Literal["retry", "park", "reject", "release"] = "retry"
+    delay: _Seconds | None = None
+
+    def __post_init__(self) -> None:
+        if self.delay is not None:
+            self.delay = read_seconds(self.delay, "delay", 0, _MAX_DELAY)
+
+
 class Receive(Strict):
-    """Asks for records. A repeat with the same `request_id` gets the same records."""
+    """Settles earlier records and asks for more. A repeat with its `request_id` gets the same records."""
 
     max_records: Annotated[_Whole, Meta(ge=1, le=_MAX_RECORDS)] = 1
     wait: (
@@ -84,6 +97,8 @@ class Receive(Strict):
         | DurationText
     ) = 0
     definition: Definition | None = None
+    acks: Annotated[list[str], Meta(max_length=_MAX_TOKENS)] = []
+    nacks: Annotated[list[str | Nack], Meta(max_length=_MAX_TOKENS)] = []
     request_id: Annotated[str, Meta(max_length=_MAX_REQUEST_ID)] | None = None
     format: Literal["json", "cloudevents"] = "json"
 
@@ -127,23 +142,18 @@ class ReceivedEvent(Struct):
     event: CloudEvent
 
 
-class Delivery(Struct, Generic[_R]):
-    """The records that are leased to the caller; none if there was nothing to do."""
-
-    records: list[_R]
-
-
-class Nack(Strict):
-    """A record that was not handled. `retry` charges an attempt, and `reject` makes it a dead letter."""
+class RefusedToken(Struct):
+    """A token that could not be settled, and why."""
 
     token: str
-    error: str = ""
-    kind: Literal["retry", "park", "reject", "release"] = "retry"
-    delay: _Seconds | None = None
+    error: Problem
 
-    def __post_init__(self) -> None:
-        if self.delay is not None:
-            self.delay = read_seconds(self.delay, "delay", 0, _MAX_DELAY)
+
+class Delivery(Struct, Generic[_R]):
+    """The records that are leased to the caller, and `refused` if the request had acks or nacks."""
+
+    records: list[_R]
+    refused: list[RefusedToken] = []
 
 
 class Extension(Strict):
@@ -171,13 +181,6 @@ class SettleQuery(BaseModel):
     nacks: list[str] = []
 
 
-class RefusedToken(Struct):
-    """A token that could not be settled, and why."""
-
-    token: str
-    error: Problem
-
-
 class Settled(Struct):
     """All tokens are settled, except those in `refused`."""
 
@@ -195,13 +198,20 @@ class Settled(Struct):
 async def receive(
     request: Request, bus: Bus, group: Name, query: Annotated[ReceiveQuery, Query()]
 ) -> Response:
-    """Lease the next records of a group. Settle each by its token."""
+    """Lease the next records of a group. Settle each by its token, in the next call or in `settle`."""
     asked, used = _read_options(request, await read_body(request) or b"{}", Receive, query)
     definition = None if asked.definition is None else _to_definition(asked.definition)
+    outcomes = _Outcomes(group, asked.acks, asked.nacks)
 
-    def call() -> Awaitable[list[Received]]:
+    def call() -> Awaitable[ReceivedList]:
         return bus.receive(
-            group, int(asked.max_records), wait=asked.wait, definition=definition, request_id=asked.request_id
+            group,
+            int(asked.max_records),
+            wait=asked.wait,
+            definition=definition,
+            acks=outcomes.acks,
+            nacks=outcomes.nacks,
+            request_id=asked.request_id,
         )
 
     if asked.wait:
@@ -209,6 +219,11 @@ async def receive(
             found = await _while_connected(request, call())
     else:
         found = await call()
+    if found is None:
+        # The acks may not have arrived, and an empty answer would say that they have.
+        if asked.acks or asked.nacks:
+            raise UnavailableError("the call was interrupted; repeat it with its acks and nacks")
+        found = ReceivedList()
     records = [
         {
             "token": group + _SEPARATOR + each.token,
@@ -222,7 +237,8 @@ async def receive(
         )
         for each in found
     ]
-    return name_ignored(request, used, {"records": records})
+    settled = outcomes.answer(found.refused) if asked.acks or asked.nacks else {}
+    return name_ignored(request, used, {"records": records, **settled})
 
 
 @router.post("/groups/{group}/settle", **describe(takes={JSON: Settle}, returns={JSON: Settled}))
@@ -230,26 +246,36 @@ async def settle(request: Request, bus: Bus, group: Name, query: Annotated[Settl
     """Acknowledge received records, report their failure, or extend their leases."""
     body = await read_body(request) or (b"{}" if query.acks or query.nacks else b"")
     asked, used = _read_options(request, body, Settle, query)
-    nacks = [Nack(each) if isinstance(each, str) else each for each in asked.nacks]
-    # The brokers' tokens are opaque, and would settle records of any group at this path.
-    prefix = group + _SEPARATOR
-    tokens = [*asked.acks, *(each.token for each in nacks), *(each.token for each in asked.extensions)]
-    own = {token: token.removeprefix(prefix) for token in tokens if token.startswith(prefix)}
-    if not own:
+    outcomes = _Outcomes(group, asked.acks, asked.nacks, asked.extensions)
+    if not (outcomes.acks or outcomes.nacks or outcomes.extensions):
         await bus.group(group)
-    foreign = invalid("token", f"was not received from group {group!r}")
-    refused: dict[str, HoldfastError] = {token: foreign for token in tokens if token not in own}
-    by_brokers = await bus.settle(
-        [own[token] for token in asked.acks if token in own],
-        nacks=[holdfast.Nack(own[n.token], n.error, n.kind, n.delay) for n in nacks if n.token in own],
-        extensions={own[each.token]: each.seconds for each in asked.extensions if each.token in own},
-    )
-    refused |= {prefix + token: error for token, error in by_brokers.items()}
-    return name_ignored(
-        request,
-        used,
-        {"refused": [{"token": token, "error": errors.describe(error)} for token, error in refused.items()]},
-    )
+    refused = await bus.settle(outcomes.acks, nacks=outcomes.nacks, extensions=outcomes.extensions)
+    return name_ignored(request, used, outcomes.answer(refused))
+
+
+class _Outcomes:
+    """Holds a request's outcomes for one group, with the tokens as the brokers know them.
+
+    The brokers' tokens are opaque, and would settle records of any group at this path.
+    """
+
+    def __init__(
+        self, group: str, acks: list[str], nacks: list[str | Nack], extensions: Sequence[Extension] = ()
+    ) -> None:
+        failed = [Nack(each) if isinstance(each, str) else each for each in nacks]
+        self._prefix = prefix = group + _SEPARATOR
+        tokens = [*acks, *(each.token for each in failed), *(each.token for each in extensions)]
+        own = {token: token.removeprefix(prefix) for token in tokens if token.startswith(prefix)}
+        foreign = invalid("token", f"was not received from group {group!r}")
+        self._foreign: dict[str, HoldfastError] = {token: foreign for token in tokens if token not in own}
+        self.acks = [own[token] for token in acks if token in own]
+        self.nacks = [holdfast.Nack(own[n.token], n.error, n.kind, n.delay) for n in failed if n.token in own]
+        self.extensions = {own[each.token]: each.seconds for each in extensions if each.token in own}
+
+    def answer(self, by_brokers: Mapping[str, HoldfastError]) -> dict[str, Any]:
+        """List the tokens of other groups, and those that the brokers refused."""
+        found = self._foreign | {self._prefix + token: error for token, error in by_brokers.items()}
+        return {"refused": [{"token": token, "error": errors.describe(why)} for token, why in found.items()]}
 
 
 def _read_options(request: Request, body: bytes, kind: type[_S], query: BaseModel) -> tuple[_S, set[str]]:
@@ -271,7 +297,7 @@ def _to_definition(given: Definition) -> GroupDefinition:
     )
 
 
-async def _while_connected(request: Request, receiving: Awaitable[list[Received]]) -> list[Received]:
+async def _while_connected(request: Request, receiving: Awaitable[ReceivedList]) -> ReceivedList | None:
     """Wait for records, but not once the caller has gone: they would stay leased to nobody."""
     call = asyncio.ensure_future(receiving)
     ends = (
@@ -282,7 +308,7 @@ async def _while_connected(request: Request, receiving: Awaitable[list[Received]
     tasks = [call, *map(asyncio.ensure_future, ends)]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        return call.result() if call.done() else []
+        return call.result() if call.done() else None
     finally:
         for task in tasks:
             task.cancel()

@@ -66,16 +66,11 @@ class ReceiveService(Service):
 
     @call("EventBus/Receive", Free.SERVICE, leader=True)
     async def receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
-        """Lease records of a group to the caller, waiting up to ``wait_ms`` for some.
+        """Settle the outcomes that the call carries, then lease records, waiting up to ``wait_ms`` for some.
 
         Raises:
-            HoldfastError: the group cannot be joined, or serves no such calls.
+            HoldfastError: the errors of ``settle``; or the group cannot be joined, or serves no such calls.
         """
-        with self._counted("Receive"):
-            async with self._bridge.needing_rows(timeout):
-                return await self._receive(request, timeout)
-
-    async def _receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
         for field, most in (("max_records", MAX_RECORDS), ("wait_ms", MAX_WAIT_MS)):
             if getattr(request, field) > most:
                 raise invalid(field, f"{field} is {getattr(request, field)}; up to {most} is allowed")
@@ -83,6 +78,17 @@ class ReceiveService(Service):
             raise invalid("request_id", f"the request_id has more than {MAX_REQUEST_ID} characters")
         loop = asyncio.get_running_loop()
         until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
+        settled = await self.settle(request.settle, timeout) if request.HasField("settle") else None
+        with self._counted("Receive"):
+            async with self._bridge.needing_rows(timeout):
+                response = await self._receive(request, until, timeout)
+        if settled is not None:
+            response.settled.CopyFrom(settled)
+        return response
+
+    async def _receive(
+        self, request: bus_pb2.ReceiveRequest, until: float, timeout: float
+    ) -> bus_pb2.ReceiveResponse:
         if request.HasField("definition"):
             await self._node.level.require(request.definition)
         await self._catch_up(request.group)
@@ -148,7 +154,7 @@ class ReceiveService(Service):
             del self._groups[name]
         found = self._groups.get(group)
         if found is None:
-            found = self._groups[group] = Receivers(group, host, self._store, self._settings, self._repaired)
+            found = self._groups[group] = Receivers(group, host, self._node, self._repaired)
         return found
 
 
@@ -173,9 +179,7 @@ def _items(request: bus_pb2.SettleRequest, response: bus_pb2.SettleResponse) -> 
     for failed in request.nacks:
         if (token := read(failed.token)) is None:
             continue
-        nack = bus_pb2.Nack(
-            slot=token.slot, lease=token.lease, offset=token.offset, kind=failed.kind, error=failed.error
-        )
+        nack = bus_pb2.Nack(kind=failed.kind, error=failed.error)
         if failed.HasField("delay_ms"):
             if failed.delay_ms > MAX_EXTENSION_MS:
                 raise invalid(
@@ -191,6 +195,5 @@ def _items(request: bus_pb2.SettleRequest, response: bus_pb2.SettleResponse) -> 
                 f"extensions.by_ms is {extended.by_ms}; up to {MAX_EXTENSION_MS} is allowed",
             )
         if (token := read(extended.token)) is not None:
-            item = Item(extended.token, token)
-            items.append(item._replace(said=bus_pb2.Extension(of=item.offsets, by_ms=extended.by_ms)))
-    return items
+            items.append(Item(extended.token, token, bus_pb2.Extension(by_ms=extended.by_ms)))
+    return sorted(items, key=lambda item: item.token.offset)

@@ -8,6 +8,7 @@ from typing import Annotated
 import msgspec
 
 from holdfast.cluster.delivery.group.late_acks import Handled
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.rpc.node.status import invalid
 
 _LONGEST = 1_024
@@ -41,10 +42,14 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
     history: bytes = b""
 
     @property
+    def key(self) -> PartitionKey:
+        return self.topic_id, self.partition
+
+    @property
     def handled(self) -> Handled:
         """Return the record's identity for a late ack, which any leader understands."""
         note = f"a caller of Receive held this during a change of leader (lease {self.session}.{self.lease})"
-        return Handled((self.topic_id, self.partition), self.offset, self.fence, self.created_us, note)
+        return Handled(self.key, self.offset, self.fence, self.created_us, note, (self.session, self.lease))
 
     def encode(self) -> str:
         """Write the token as text that every language can carry."""

@@ -3,25 +3,39 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable, Sequence
+from itertools import groupby
 from typing import NamedTuple
 
 import msgspec
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.group.stored_leases import to_store
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.results import Completed
+from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.conditions.pacer import Pacer
-from holdfast.errors import HoldfastError, UnavailableError, from_reason
-from holdfast.rpc.node.bridge import Repaired
+from holdfast.errors import (
+    DeadlineExceededError,
+    HoldfastError,
+    OutcomeUnknownError,
+    UnavailableError,
+    from_reason,
+)
+from holdfast.rpc.node.bridge import EngineBridge, Repaired, unwrap
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.storage import archive, partitions
 from holdfast.storage.damage import DamagedRowError
-from holdfast.v1 import bus_pb2
+from holdfast.v1 import bus_pb2, log_pb2
+
+logger = logging.getLogger(__name__)
 
 #: Items in one message to the group, half of what it takes: an ack counts as two.
 _ITEMS = 8_000
@@ -37,6 +51,10 @@ class Item(NamedTuple):
     said: bus_pb2.Nack | bus_pb2.Extension | None = None
 
     @property
+    def is_nack(self) -> bool:
+        return isinstance(self.said, bus_pb2.Nack)
+
+    @property
     def offsets(self) -> bus_pb2.OffsetRuns:
         token = self.token
         return bus_pb2.OffsetRuns(slot=token.slot, lease=token.lease, base=token.offset, runs=(0, 1))
@@ -44,7 +62,7 @@ class Item(NamedTuple):
     @property
     def handled(self) -> Handled:
         """Return the item in the form that any leader understands."""
-        said, handled = self.said, self.token.handled
+        said, handled = self.said, decode(self.text).handled  # ``adopt`` may have translated the token.
         if isinstance(said, bus_pb2.Nack):
             delay_ms = said.delay_ms if said.HasField("delay_ms") else None
             return handled._replace(kind=said.kind, delay_ms=delay_ms, error=said.error)
@@ -62,10 +80,18 @@ class Receiver:
     """
 
     def __init__(
-        self, host: GroupHost, start: bus_pb2.SubscribeStart, seat_ms: int, changed: Callable[[], None]
+        self,
+        host: GroupHost,
+        bridge: EngineBridge,
+        start: bus_pb2.SubscribeStart,
+        seat_ms: int,
+        changed: Callable[[], None],
     ) -> None:
         self.request_id = ""
         self.answer: bus_pb2.ReceiveResponse | None = None
+        self._is_repeated = False  # A repeated call was given that response too.
+        self._held = 0  # With fewer records in flight, the receiver has lost some that its row names.
+        self._bridge = bridge
         self._live = host.live
         self._changed = changed
         self._loop = asyncio.get_running_loop()
@@ -87,20 +113,91 @@ class Receiver:
 
     def has(self, request_id: str) -> bool:
         """Tell whether the receiver holds records of the call with this id."""
-        return bool(request_id) and self.request_id == request_id and self.session.holder.in_flight > 0
+        own = self.request_id if self.session.stored is None else self.session.stored.request_id
+        return bool(request_id) and own == request_id and self.session.holder.in_flight > 0
 
-    def answer_again(self, state: GroupState) -> bus_pb2.ReceiveResponse:
+    @property
+    def restored(self) -> log_pb2.StoredLease | None:
+        """Return the receiver's latest lease if an earlier leader granted it, or None."""
+        stored = self.session.stored
+        return stored if stored is not None and stored.session != self.session.id else None
+
+    @property
+    def _state(self) -> GroupState:
+        return self._live.groups[self.session.hello.group].state
+
+    def adopt(self, item: Item) -> Item | None:
+        """Translate an item of the restored lease for this session; None if its record is not held here."""
+        partition = self._state.partitions.get(item.token.key)
+        if partition is None or not partition.flow.is_with(self.session.holder, item.token.offset):
+            return None
+        return item._replace(token=msgspec.structs.replace(item.token, slot=partition.slot, lease=0))
+
+    async def lease(
+        self, request_id: str, answer: bus_pb2.ReceiveResponse, tokens: Sequence[Token]
+    ) -> bus_pb2.ReceiveResponse:
+        """Keep the response for records that ``take`` has leased, and return it once the lease is durable."""
+        context, session = self._state.context, self.session
+        self.request_id, self.answer, self._is_repeated = request_id, answer, False
+        if context.level() < STORED_LEASES.level:
+            return answer
+        session.stored = lease = log_pb2.StoredLease(
+            session=session.id, number=tokens[0].lease, request_id=request_id, began_us=context.stamp_us()
+        )
+        for (topic_id, partition, fence), same in groupby(tokens, lambda token: (*token.key, token.fence)):
+            offsets = [token.offset for token in same]
+            lease.records.add(topic_id=topic_id, partition=partition, fence=fence, offsets=offsets)
+        try:
+            await self._store()
+        except (HoldfastError, asyncio.CancelledError):
+            if session.ended is None and session.stored is lease and not self._is_repeated:
+                self._release(lease)
+            raise
+        return answer
+
+    async def _store(self) -> None:
+        """Store what is left of the lease, and wait until that is durable.
+
+        Raises:
+            HoldfastError: the lease may not be stored, so the next leader may not know it.
+        """
+        if self.session.stored is not None and self.session.ended is None:
+            try:
+                unwrap(await self._propose(self.session.stored))
+            except (OutcomeUnknownError, DeadlineExceededError) as error:
+                raise UnavailableError("the lease of the records could not be stored; retry") from error
+            if self.session.ended is not None:  # A rebuilt group may have read the row too early.
+                raise self.why_ended()
+
+    def _propose(self, lease: log_pb2.StoredLease) -> asyncio.Future[Completed]:
+        state, self._held = self._state, self.session.holder.in_flight
+        op = log_pb2.Op(hold=to_store(state, self.session, lease, self._live.now))
+        return self._bridge.propose(encode_op(op), state.context.settings.call_timeout, self._live.term)
+
+    def _release(self, lease: log_pb2.StoredLease) -> None:
+        """Give back the records of a lease without a charge, because they have reached no caller."""
+        settle = bus_pb2.Settle()
+        for each in lease.records:
+            if (partition := self._state.partitions.get((each.topic_id, each.partition))) is not None:
+                for offset in each.offsets:
+                    settle.nacks.add(slot=partition.slot, offset=offset, kind=bus_pb2.NACK_KIND_RELEASE)
+        self._live.settle(self.session, settle)
+
+    async def answer_again(self, state: GroupState) -> bus_pb2.ReceiveResponse:
         """Repeat the last response and renew its leases, because the caller never got it.
 
         Records that were settled meanwhile, by a token of an earlier lease, are left out and their leases
         end. So are records that were removed meanwhile, because an erased record must not be served.
         """
         again, settle = bus_pb2.ReceiveResponse(), bus_pb2.Settle()
+        self._is_repeated = True
+        if self.restored is not None:
+            self._release(self.restored)  # The response was lost with the earlier leader.
         if self.answer is not None:
             again.ack_timeout_ms = self.answer.ack_timeout_ms
             for received in self.answer.records:
                 token = decode(received.token)
-                partition = state.partitions.get((token.topic_id, token.partition))
+                partition = state.partitions.get(token.key)
                 held = None if partition is None else partition.flow.leases.at(token.offset)
                 if partition is None or held is None or held.holder is not self.session.holder:
                     continue
@@ -109,6 +206,7 @@ class Receiver:
                 else:
                     again.records.append(received)
         self._live.settle(self.session, settle)
+        await self._store()
         return again
 
     async def take(
@@ -143,16 +241,25 @@ class Receiver:
 
     async def settle(self, items: Sequence[Item]) -> list[tuple[Item, HoldfastError]]:
         """Apply acks, nacks and extensions; return the refused ones once the others are durable."""
+        if self.session.ended is not None:
+            raise self.why_ended()
+        lease, held = self.session.stored, self.session.holder.in_flight
+        # Nacks go first, in messages of their own: in an ordered partition they void the acks behind them.
+        nacks = [item for item in items if item.is_nack]
+        others = [item for item in items if not item.is_nack]
+        parts = [each[at : at + _ITEMS] for each in (nacks, others) for at in range(0, len(each), _ITEMS)]
         found = []
-        for at in range(0, len(items), _ITEMS):
-            part = items[at : at + _ITEMS]
-            refusals = await self._settle(part)
+        for part, refusals in zip(parts, await asyncio.gather(*map(self._settle, parts)), strict=True):
             found += [(item, error) for item in part if (error := _refusal(item.token, refusals)) is not None]
         if not self.session.holder.in_flight:
             self.answer = None
+        # Acks that end the lease need no entry of their own, because a new leader leaves settled records out.
+        if held and (nacks or self.session.holder.in_flight) and self.session.stored is lease:
+            await self._store()
         return found
 
-    async def _settle(self, items: Iterable[Item]) -> Sequence[bus_pb2.Refusal]:
+    def _settle(self, items: Iterable[Item]) -> asyncio.Future[Sequence[bus_pb2.Refusal]]:
+        """Send the group one message. The receiver stays busy until it is durable, even without a caller."""
         self._number = number = self._number + 1
         settle = bus_pb2.Settle(number=number)
         for item in items:
@@ -160,26 +267,24 @@ class Receiver:
                 settle.acks.append(item.offsets)
             elif isinstance(item.said, bus_pb2.Nack):
                 settle.nacks.append(item.said)
+                nack = settle.nacks[-1]
+                nack.slot, nack.lease, nack.offset = item.token.slot, item.token.lease, item.token.offset
             else:
-                settle.extensions.append(item.said)
-        answer: asyncio.Future[Sequence[bus_pb2.Refusal]] = self._loop.create_future()
-        self._settling[number] = answer
-        try:
-            self._live.settle(self.session, settle)
-            return await answer
-        finally:
-            self._settling.pop(number, None)
+                settle.extensions.add(of=item.offsets, by_ms=item.said.by_ms)
+        self._live.settle(self.session, settle)
+        self._held = self.session.holder.in_flight
+        answer = self._settling[number] = self._loop.create_future()
+        return answer
 
-    async def store_leases(self, state: GroupState) -> None:
+    async def park_records(self, state: GroupState) -> None:
         """Park the held records until their leases end, which costs no attempt and binds the next leader."""
         items, timeout_at = [], self.session.renewed + state.definition.ack_timeout_ms / 1000
         # The last record goes first, because a park voids the later leases of an ordered partition.
         for received in reversed(self.answer.records if self.answer else ()):
             token = decode(received.token)
-            if (partition := state.partitions.get(token.handled.key)) is not None:
+            if (partition := state.partitions.get(token.key)) is not None:
                 left = max(timeout_at, partition.flow.extended_until(token.offset)) - self._loop.time()
-                park = bus_pb2.Nack(slot=token.slot, lease=token.lease, offset=token.offset)
-                park.kind, park.error = bus_pb2.NACK_KIND_PARK, token.handled.note
+                park = bus_pb2.Nack(kind=bus_pb2.NACK_KIND_PARK, error=token.handled.note)
                 park.delay_ms = max(0, int(left * 1000))
                 items.append(Item(received.token, token, park))
         await self.settle(items)
@@ -224,6 +329,12 @@ class Receiver:
                 if not answer.done():
                     answer.set_exception(self.why_ended())
             self._settling.clear()
+        elif self.session.stored is not None and self.session.holder.in_flight < self._held:
+            try:
+                self._propose(self.session.stored)
+            except HoldfastError as error:
+                logger.warning("the next leader may wait for a lease that is over: %s", error)
+        self._held = self.session.holder.in_flight
         self._changed()
 
 

@@ -8,18 +8,17 @@ call with unsettled records. Unused receivers leave it, and their partitions go 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.membership.join_queue import conflict_of_call
 from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Receipt
-from holdfast.cluster.group_definition import Definition, Semantics, conflict
+from holdfast.cluster.group_definition import Semantics, conflict
 from holdfast.errors import (
     FailedPreconditionError,
     HistoryChangedError,
@@ -27,18 +26,19 @@ from holdfast.errors import (
     LeaseExpiredError,
     NoLeaderError,
     OverloadedError,
+    UnavailableError,
 )
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.runtime.group_host import GroupHost
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.consume.delivery_wire import add_plain
 from holdfast.rpc.services.consume.receive_tokens import HISTORY_BYTES, Token
 from holdfast.rpc.services.consume.receiver import Item, Receiver
-from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2
 
-#: How receivers are called among the members of a group, with a number.
 _OTHER_HISTORY = "the token is from before the cluster was restored or recovered, or from another cluster"
+#: How receivers are called among the members of a group, with a number.
 _NAME = "_receiver-"
 #: How often receivers that calls wait for say that they live, in seconds: the shortest ack timeout is 5 s.
 _PULSE_S = 1.0
@@ -55,19 +55,20 @@ class Receivers:
         repaired: reads, and has damaged rows fetched from another node.
     """
 
-    def __init__(
-        self, name: str, host: GroupHost, store: Store, settings: DeliverySettings, repaired: Repaired
-    ) -> None:
+    def __init__(self, name: str, host: GroupHost, node: Node, repaired: Repaired) -> None:
         self._name = name
         self._host = host
-        self._store = store
-        self._settings = settings
+        self._store = node.store
+        self._bridge = node.bridge
+        self._settings = node.delivery
         self._repaired = repaired
         self._loop = asyncio.get_running_loop()
         #: By member id, the one that was used longest ago first.
         self._receivers: dict[str, Receiver] = {}
         #: Calls that wait, in the order in which they came to.
         self._waiting: dict[asyncio.Future[None], None] = {}
+        #: The differences between the callers' definitions and the group's of which a caller was told.
+        self._told: set[str] = set()
         self._calls = 0
         self._used_at = self._loop.time()
         self._timer: asyncio.TimerHandle | None = None
@@ -90,7 +91,7 @@ class Receivers:
         with self._call():
             while True:
                 full = self._look(request)
-                found = self._again(request.request_id) or await self._take(request, access, until)
+                found = await self._again(request.request_id) or await self._take(request, access, until)
                 if found is not None:
                     self._wake()  # there may be more, for others
                     return self._with_notice(found)
@@ -126,10 +127,10 @@ class Receivers:
             group.state.notice = None
         return response
 
-    def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
+    async def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
         """Return the earlier response to a repeated call, or None if none of its records is still held."""
         known = next((each for each in self._receivers.values() if each.has(request_id)), None)
-        answer = None if known is None else known.answer_again(self._state)
+        answer = None if known is None else await known.answer_again(self._state)
         return answer if answer is not None and answer.records else None
 
     async def _take(
@@ -146,9 +147,7 @@ class Receivers:
                 # The partitions of the others come first next time.
                 if self._receivers.get(member) is receiver:
                     self._receivers[member] = self._receivers.pop(member)
-                receiver.request_id = request.request_id
-                receiver.answer = self._answer(receiver.session, fetched)
-                return receiver.answer
+                return await receiver.lease(request.request_id, *self._answer(receiver.session, fetched))
         return None
 
     def _read(self, access: MemberAccess, session: Session) -> Fetched | None:
@@ -157,8 +156,8 @@ class Receivers:
         with self._store.read() as reader:
             return self._host.live.fetch(reader, session, self._settings.decoded_message_bytes)
 
-    def _answer(self, session: Session, fetched: Fetched) -> bus_pb2.ReceiveResponse:
-        state = self._state
+    def _answer(self, session: Session, fetched: Fetched) -> tuple[bus_pb2.ReceiveResponse, list[Token]]:
+        state, tokens = self._state, []
         flows = [flow for flow, _ in fetched.whole] + [picked.flow for picked in fetched.sparse]
         partitions = {(flow.topic, flow.key[1]): state.partitions.by_key[flow.key] for flow in flows}
         delivery = bus_pb2.Delivery()
@@ -179,7 +178,8 @@ class Receivers:
                 history=self._host.history[:HISTORY_BYTES],
             )
             response.records.add(record=record, token=token.encode())
-        return response
+            tokens.append(token)
+        return response, tokens
 
     # -- Settle -----------------------------------------------------------------
 
@@ -191,43 +191,68 @@ class Receivers:
         """
         self._check_host()
         with self._call():
-            by_session: dict[str, list[Item]] = {}
-            refused: dict[str, HoldfastError] = {}
-            for item in items:
-                # A restored cluster uses offsets, fences and the names of sessions again.
-                if self._host.history.startswith(item.token.history):
-                    by_session.setdefault(item.token.session, []).append(item)
-                else:
-                    refused[item.text] = HistoryChangedError(_OTHER_HISTORY)
-            known = {receiver.session.id: receiver for receiver in self._receivers.values()}
-            late: dict[Handled, str] = {}
-            self._host.look()
-            for session, those in by_session.items():
-                receiver = known.get(session)
-                if receiver is None or receiver.session.ended is not None:
-                    over = LeaseExpiredError("the lease of the record is over; it is delivered again")
-                    found: list[tuple[Item, HoldfastError]] = [(item, over) for item in those]
-                else:
-                    found = await receiver.settle(those)
-                for item, error in found:
+            # A restored cluster uses offsets, fences and the names of sessions again.
+            refused: dict[str, HoldfastError] = {
+                item.text: HistoryChangedError(_OTHER_HISTORY)
+                for item in items
+                if not self._host.history.startswith(item.token.history)
+            }
+            if not (items := [item for item in items if item.text not in refused]):
+                return refused
+            await self._gather()
+            by_receiver, late = self._route(items)
+            for receiver, those in by_receiver.items():
+                for item, error in await receiver.settle(those):
                     if isinstance(error, LeaseExpiredError):
-                        late[item.handled] = item.text
+                        late.append(item)
                     else:
                         refused[item.text] = error
             return refused | (await self._settle_late(late) if late else {})
 
-    async def _settle_late(self, handled: Mapping[Handled, str]) -> dict[str, HoldfastError]:
-        """Settle records whose leases are over, or were another leader's."""
-        while not any(receiver.session.welcomed for receiver in self._receivers.values()):
-            self._look(bus_pb2.ReceiveRequest(group=self._name))  # a group with a member has read its rows
+    async def _gather(self) -> None:
+        """Wait until the group has read its rows, and receivers have taken over the restored leases."""
+        while not any(each.session.welcomed and not each.session.ended for each in self._receivers.values()):
+            self._look(bus_pb2.ReceiveRequest(group=self._name))
             await self._wait(self._loop.time() + _PULSE_S)
+        self._host.look()
+        self._rejoin()
+
+    def _route(self, items: Sequence[Item]) -> tuple[dict[Receiver, list[Item]], list[Item]]:
+        """Return the items of each receiver, and those of leases that no receiver has."""
+        late: list[Item] = []
+        living = [each for each in self._receivers.values() if each.session.ended is None]
+        known = {each.session.id: each for each in living}
+        restored = {(lease.session, lease.number): each for each in living if (lease := each.restored)}
+        found: dict[Receiver, list[Item]] = {}
+        for item in items:
+            token = item.token
+            if receiver := known.get(token.session):
+                found.setdefault(receiver, []).append(item)
+            elif (receiver := restored.get((token.session, token.lease))) and (own := receiver.adopt(item)):
+                found.setdefault(receiver, []).append(own)
+            else:
+                late.append(item)
+        return found, late
+
+    def _is_settled(self, token: Token) -> bool:
+        partition = self._state.partitions.get(token.key)
+        return partition is not None and token.offset in partition.flow.window
+
+    async def _settle_late(self, items: Sequence[Item]) -> dict[str, HoldfastError]:
+        """Settle records whose leases are over, or were not stored."""
+        await self._gather()
+        handled = {
+            item.handled: item.text
+            for item in items
+            # An extension of a settled record has crossed its own ack, which is no error.
+            if not (isinstance(item.said, bus_pb2.Extension) and self._is_settled(item.token))
+        }
         durable: asyncio.Future[Receipt] = self._loop.create_future()
 
         def done(receipt: Receipt) -> None:
             if not durable.done():  # the caller may have given up
                 durable.set_result(receipt)
 
-        self._host.look()
         errors = dict(self._host.live.settle_late(self._name, handled, done))
         while not durable.done():
             await asyncio.wait((durable,), timeout=_PULSE_S)
@@ -238,9 +263,10 @@ class Receivers:
         return {handled[record]: error for record, error in errors.items()}
 
     async def store_leases(self) -> None:
-        """Store the leases of all callers in the log."""
-        holding = [each for each in self._receivers.values() if each.session.holder.in_flight]
-        await asyncio.gather(*[each.store_leases(self._state) for each in holding if not each.session.ended])
+        """Park the records whose leases are in no member row, because the feature level was too low."""
+        living = [each for each in self._receivers.values() if each.session.ended is None]
+        holding = [each for each in living if each.session.holder.in_flight and each.session.stored is None]
+        await asyncio.gather(*[each.park_records(self._state) for each in holding])
 
     # -- members ----------------------------------------------------------------
 
@@ -279,15 +305,15 @@ class Receivers:
             if receiver.session.ended is not None:
                 del self._receivers[member]
                 receiver.leave()
-                raise receiver.why_ended()
+                # After a change of its filter, a group is rebuilt and its receivers join it again.
+                if not (receiver.session.welcomed and type(receiver.session.ended) is UnavailableError):
+                    raise receiver.why_ended()
         welcomed = [receiver for receiver in self._receivers.values() if receiver.session.welcomed]
         most = self._settings.max_receivers_per_group
         if welcomed:
             state = self._state
-            _check(state.definition, request)
-            for member, seat in list(state.members.seats.items()):
-                if member.startswith(_NAME) and seat.session is None and not seat.over:
-                    self._join(member, request)  # of an earlier leader: its partitions wait for it
+            self._check(request)
+            self._rejoin()
             if state.owned:
                 most = min(most, len(state.partitions.by_key) or 1)  # further ones would own nothing
         if len(welcomed) < len(self._receivers) or any(receiver.idle for receiver in welcomed):
@@ -297,13 +323,44 @@ class Receivers:
             self._join(next(free), request)
         return len(self._receivers) >= self._settings.max_receivers_per_group
 
+    def _check(self, request: bus_pb2.ReceiveRequest) -> None:
+        """Check that the group's definition fits a call, and warn once of each option that is overruled.
+
+        Raises:
+            FailedPreconditionError: the group's semantics are not at-least-once.
+            GroupConflictError: the caller cannot work with the group's definition.
+        """
+        state, has = self._state, self._state.definition
+        if has.semantics != Semantics.AT_LEAST_ONCE:
+            raise FailedPreconditionError(
+                f"group {self._name!r} is {has.semantics.name.lower().replace('_', ' ')}, and Receive serves "
+                "at least once: join it as a member (Subscribe), or use another group"
+            )
+        if request.HasField("definition") and (differs := conflict(request.definition, has)) is not None:
+            if error := conflict_of_call(request.definition, has, implicit=state.implicit):
+                raise error
+            if (field := differs.metadata["field"]) not in self._told:
+                self._told.add(field)
+                text = "the group's {field} is {group_has}, which overrules {asked} in the call's definition"
+                state.notice = bus_pb2.Notice(
+                    reason="DEFINITION_DIFFERS", text=text.format(**differs.metadata)
+                )
+
+    def _rejoin(self) -> None:
+        """Take the seats of an earlier leader's receivers, because their partitions and leases wait."""
+        for member, seat in list(self._state.members.seats.items()):
+            if member.startswith(_NAME) and seat.session is None and not seat.over:
+                known = self._receivers.get(member)
+                if known is None or known.session.ended is not None:
+                    self._join(member, bus_pb2.ReceiveRequest())
+
     def _join(self, member: str, request: bus_pb2.ReceiveRequest) -> None:
         definition = request.definition if request.HasField("definition") else None
         start = bus_pb2.SubscribeStart(
             group=self._name, protocol=2, member_id=member, consumer_name="receive", definition=definition
         )
         seat_ms = round(self._settings.receiver_seat * 1000)
-        self._receivers[member] = Receiver(self._host, start, seat_ms, self._wake)
+        self._receivers[member] = Receiver(self._host, self._bridge, start, seat_ms, self._wake)
 
     # -- times ------------------------------------------------------------------
 
@@ -377,20 +434,3 @@ def _end(future: asyncio.Future[None]) -> None:
 
 def _member(number: int) -> str:
     return f"{_NAME}{number}"
-
-
-def _check(has: Definition, request: bus_pb2.ReceiveRequest) -> None:
-    """Check that a group's definition fits a call of ``Receive``.
-
-    Raises:
-        FailedPreconditionError: the group's semantics are not at-least-once.
-        GroupConflictError: the request's definition conflicts with the group's.
-    """
-    if has.semantics != Semantics.AT_LEAST_ONCE:
-        raise FailedPreconditionError(
-            f"group {request.group!r} is {has.semantics.name.lower().replace('_', ' ')}, and Receive serves "
-            "at least once: join it as a member (Subscribe), or use another group"
-        )
-    error = conflict(request.definition, has) if request.HasField("definition") else None
-    if error is not None:
-        raise error
