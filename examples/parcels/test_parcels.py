@@ -99,7 +99,7 @@ async def test_a_refused_event_holds_back_only_its_parcel(service: Service) -> N
 
 
 @pytest.mark.asyncio
-async def test_pruned_records_are_refused_until_a_rebuild(
+async def test_pruned_records_are_refused_until_a_seek_forward_or_a_rebuild(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(inbox, "keep", 0)  # The database's clock is not virtual.
@@ -108,8 +108,14 @@ async def test_pruned_records_are_refused_until_a_rebuild(
     await service.bus.seek_group("tracking", None, "earliest")
     assert await service.tracking("P1") == ["registered", "scanned"]
 
+    await service.add("P1", "delivered")  # This record waits behind the refused one.
+    assert await service.tracking("P1") == ["registered", "scanned"]
+    partition = service.test.records("parcels")[0].partition
+    await service.bus.seek_group("tracking", "parcels", {partition: 2})  # The error names this offset.
+    assert await service.tracking("P1") == ["registered", "scanned", "delivered"]
+
     async with service.engine.begin() as db:
         await db.execute(text("DELETE FROM tracking"))
         await db.execute(text("DELETE FROM holdfast_inbox WHERE consumer = 'tracking'"))
     await service.bus.seek_group("tracking", None, "earliest")
-    assert await service.tracking("P1") == ["registered", "scanned"]
+    assert await service.tracking("P1") == ["registered", "scanned", "delivered"]

@@ -70,3 +70,11 @@ def test_its_compose_file_runs_the_same_commands():
     services = yaml.safe_load((EXAMPLES / "parcels/compose.yml").read_text())["services"]
     for name, command in zip(("migrate", "apply", "api", "relay", "worker"), COMMANDS, strict=True):
         assert services[name]["command"][: len(command)] == command
+
+
+def test_the_guide_quotes_its_code():
+    guide = (EXAMPLES.parent / "docs/build/exactly-once.md").read_text()
+    quotes = re.findall(r"(?s)<!-- from: (\S+) -->\n```python\n(.*?)```", guide)
+    assert quotes
+    for name, code in quotes:
+        assert code in (EXAMPLES / "parcels" / name).read_text()
