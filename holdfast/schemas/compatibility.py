@@ -166,7 +166,7 @@ def _new_rule(reader: Rules, writer: Rules) -> str:
         }
     for name, rule in sorted(wanted.items(), key=lambda item: item[0] != "kind"):
         if not _implies(name, known.get(name), rule):
-            return f"it now has the rule {name}={to_text(rule):.80}"
+            return f"it now has {_in_words(name, rule)}"
     if reader.keys() == writer.keys() == {"enum"}:
         lost = {*map(to_text, writer["enum"])} - {*map(to_text, reader["enum"])}
         return f"it no longer takes {min(lost):.80}" if lost else ""
@@ -176,7 +176,11 @@ def _new_rule(reader: Rules, writer: Rules) -> str:
         return ""
     if _is_proven(_like(reader, ours), _like(writer, theirs), closed=False):
         return ""
-    return "it now has the rule " + ", ".join(f"{key}={to_text(ours[key]):.80}" for key in changed or ours)
+    return "it now has " + ", ".join(_in_words(key, ours[key]) for key in changed or ours)
+
+
+def _in_words(keyword: str, rule: Any) -> str:
+    return f"the rule {keyword}={text}" if len(text := to_text(rule)) <= 80 else f"another rule {keyword}"
 
 
 def _implies(name: str, old: Any, new: Any) -> bool:

@@ -38,6 +38,8 @@ def read_schema(path: Path) -> Any:
         OSError, ValueError: a file cannot be read, or a reference cannot be followed.
     """
     document = _parse(path)
+    if isinstance(document, dict) and document.keys() >= {"topic", "version", "mode", "document"}:
+        document = document["document"]  # As a schema, the output of --json would take any value.
     with suppress(InvalidArgumentError):
         validator_of(to_text(document))
         return document  # Rewriting what the brokers take as it is would make a new version.

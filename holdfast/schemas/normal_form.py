@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from copy import copy
-from itertools import combinations, starmap
+from itertools import combinations, product, starmap
 from typing import Any
 
 from holdfast.schemas.documents import DEFINITIONS, TYPE_NAMES, children, constants, resolve, to_text
@@ -53,13 +53,14 @@ def normal_form(document: Any) -> Any:
         rules.draft, rules.is_written = draft, {"const", "default"} <= schema.keys()
         if schema is document and "properties" in schema and str(schema.get("title", "")).isidentifier():
             rules.name = schema["title"]
-        _simplify(rules)
+        discriminator = schema.get("discriminator")
+        _simplify(rules, discriminator.get("propertyName") if isinstance(discriminator, dict) else None)
         return rules
 
     return convert(document)
 
 
-def _simplify(rules: Rules) -> None:
+def _simplify(rules: Rules, tag: object) -> None:
     if (values := constants(rules)) and not {"const", "enum"} <= rules.keys():
         rules.pop("const", None)
         rules["enum"] = sorted(values, key=to_text)
@@ -69,13 +70,26 @@ def _simplify(rules: Rules) -> None:
         rules["required"] = sorted(required)
     if rules.keys() == {"type", "additionalProperties"} and rules["additionalProperties"] == {}:
         del rules["additionalProperties"]
-    if (
-        "oneOf" in rules
-        and "anyOf" not in rules
-        and all(starmap(are_disjoint, combinations(rules["oneOf"], 2)))
-    ):
+    if "oneOf" in rules and "anyOf" not in rules and _are_told_apart(rules["oneOf"], tag):
         rules["anyOf"] = rules.pop("oneOf")
     if "anyOf" in rules:
-        nested = (each["anyOf"] if each and each.keys() == {"anyOf"} else [each] for each in rules["anyOf"])
-        members = {to_text(member): member for each in nested for member in each}
+        members = {to_text(member): member for each in rules["anyOf"] for member in _alternatives(each)}
         rules["anyOf"] = [members[text] for text in sorted(members)]
+
+
+def _are_told_apart(members: list[Any], tag: object) -> bool:
+    """Tell whether no value fits two members. Writers send a tag even if it has a default."""
+
+    def with_tags(member: Any) -> Any:
+        if not member:
+            return member
+        fields = member.get("properties", {})
+        tags = [name for name, field in fields.items() if name == tag or getattr(field, "is_written", False)]
+        return member | {"required": [*member.get("required", ()), *tags]}
+
+    nested = [list(map(with_tags, _alternatives(each))) for each in members]
+    return all(all(starmap(are_disjoint, product(*pair))) for pair in combinations(nested, 2))
+
+
+def _alternatives(schema: Any) -> list[Any]:
+    return list(schema["anyOf"]) if schema and schema.keys() == {"anyOf"} else [schema]

@@ -285,3 +285,28 @@ def test_only_the_same_type_reads_what_a_serializer_wrote():
     assert not can_read(text_of(model("A", {"at": str})), old)
     joined = Annotated[list[str], pydantic.PlainSerializer(lambda items: items[:1])]
     assert not can_read(text_of(model("A", {"at": joined})), text_of(model("A", {"at": int})))
+
+
+def test_pydantics_own_schema_of_a_tagged_union_changes_like_that_of_one_model():
+    def union(**fields):
+        members = model("Scanned", {"at": (int, ...), **fields}, "scanned") | model(
+            "Delivered", {}, "delivered"
+        )
+        return Annotated[members, pydantic.Field(discriminator="type")]
+
+    def own(kind):
+        return to_text(pydantic.TypeAdapter(kind).json_schema())
+
+    optional = union(scanner=(str | None, None))
+    assert can_read(own(optional), own(union()))
+    assert can_read(own(list[optional]), own(list[union()]))
+    assert can_read(text_of(optional), own(union()))
+    assert can_read(own(optional), text_of(union()))
+    assert not can_read(own(union(scanner=(str, ...))), own(union()))
+    assert not can_read(own(model("Delivered", {}, "delivered")), own(union()))
+
+
+def test_members_of_one_of_that_share_a_tag_are_not_taken_for_alternatives():
+    first = {"type": "object", "properties": {"type": {"const": "a", "default": "a"}}}
+    both_fit = {"oneOf": [first, first | {"required": ["n"]}], "discriminator": {"propertyName": "type"}}
+    assert "oneOf" in normal_form(both_fit)

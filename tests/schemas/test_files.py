@@ -103,3 +103,7 @@ def test_a_url_is_not_fetched(read):
         server.setblocking(False)
         with pytest.raises(BlockingIOError):
             server.accept()
+
+
+def test_the_json_output_of_the_schema_commands_stands_for_its_document(read):
+    assert read({"topic": "t", "version": 1, "mode": "enforce", "document": event(INT)}) == event(INT)
