@@ -1,4 +1,4 @@
-"""Reads a set-up file, and reports its mistakes with their places."""
+"""Reads set-up files, and reports their mistakes with their places."""
 
 from __future__ import annotations
 
@@ -14,21 +14,45 @@ from holdfast.common.text_files import decode_text
 from holdfast.errors import ConfigurationError, HoldfastError
 
 
-class SetupFile:
-    """Holds the entries of a file, and the problems and notes that were found in them so far.
+class SetupFiles:
+    """Holds the entries of some files, and the problems that were found in them so far.
 
     Raises:
-        OSError, HoldfastError: the file cannot be read, or is not TOML.
+        OSError, HoldfastError: a file cannot be read, or is not TOML.
     """
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, *paths: Path) -> None:
         self.entries: dict[Keys, Table] = {}
         self.problems: dict[Keys, str] = {}
-        self.notes: list[str] = []
+        self._texts: dict[Path, str] = {}
+        self._origins: dict[Keys, Path] = {}
+        for path in {each.resolve(): each for each in paths}.values():
+            for section, entries in self._parse(path).items():
+                if section in KINDS:
+                    self._add_entries(path, (section,), entries)
+                else:
+                    self._add_problem(path, (section,), f"unknown section; {_suggestion(section, KINDS)}")
+
+    def raise_problems(self) -> None:
+        """Raise a ``ConfigurationError`` with one line for each problem, if there are any."""
+        if not self.problems:
+            return
+        lines = {path: key_lines(text) for path, text in self._texts.items()}
+
+        def place_of(keys: Keys) -> tuple[Path, int]:
+            prefixes = [keys[:length] for length in range(len(keys), 0, -1)]
+            path = next(filter(None, map(self._origins.get, prefixes)), None)
+            path = path or next(each for each in lines if keys[:1] in lines[each])
+            return path, next(filter(None, map(lines[path].get, prefixes)))
+
+        places = sorted((place_of(keys), dotted(keys), text) for keys, text in self.problems.items())
+        found = [f"{path}:{line}: {name}: {text}" for (path, line), name, text in places]
+        raise ConfigurationError("\n".join(found), metadata={"problems": str(len(found))})
+
+    def _parse(self, path: Path) -> Table:
         try:
-            self._text = decode_text(path.read_bytes())
-            document = tomllib.loads(self._text)
+            self._texts[path] = decode_text(path.read_bytes())
+            return tomllib.loads(self._texts[path])
         except UnicodeDecodeError as error:
             line = error.object.count(b"\n", 0, error.start) + 1
             raise ConfigurationError(f"{path}:{line}: this is not UTF-8; save the file as UTF-8") from None
@@ -36,52 +60,45 @@ class SetupFile:
             is_bare = str(error).startswith(("Invalid value", "Expected newline"))
             hint = '; text, durations and sizes need quotes, as in "7d"' if is_bare else ""
             raise ConfigurationError(f"{path}: {error}{hint}") from None
-        for section, entries in document.items():
-            if section in KINDS:
-                self._add_entries((section,), entries)
-            else:
-                self.problems[section,] = f"unknown section; {_suggestion(section, KINDS)}"
 
-    def raise_problems(self) -> None:
-        """Raise a ``ConfigurationError`` with one line for each problem, if there are any."""
-        if not self.problems:
-            return
-        lines = key_lines(self._text)
+    def _add_problem(self, path: Path, keys: Keys, problem: str) -> None:
+        self.problems[keys], self._origins[keys] = problem, path
 
-        def line_of(keys: Keys) -> int:
-            return lines.get(keys) or line_of(keys[:-1])
-
-        ordered = sorted(self.problems, key=line_of)
-        found = [f"{self.path}:{line_of(keys)}: {dotted(keys)}: {self.problems[keys]}" for keys in ordered]
-        raise ConfigurationError("\n".join(found), metadata={"problems": str(len(found))})
-
-    def _add_entries(self, keys: Keys, entries: Any) -> None:
+    def _add_entries(self, path: Path, keys: Keys, entries: Any) -> None:
         if not isinstance(entries, dict) or not all(isinstance(each, dict) for each in entries.values()):
-            self.problems[keys] = f"each entry needs a header with its name, as in [{dotted(keys)}.NAME]"
+            self._add_problem(
+                path, keys, f"each entry needs a header with its name, as in [{dotted(keys)}.NAME]"
+            )
             return
         for name, table in entries.items():
             if keys == ("quotas",) and "topics" in table:
-                self._add_entries((*keys, name, "topics"), table.pop("topics"))
+                self._add_entries(path, (*keys, name, "topics"), table.pop("topics"))
                 if not table:
                     continue
-            self._add_entry((*keys, name), table)
+            self._add_entry(path, (*keys, name), table)
 
-    def _add_entry(self, keys: Keys, table: Table) -> None:
+    def _add_entry(self, path: Path, keys: Keys, table: Table) -> None:
+        if keys in self.entries:
+            self._add_problem(
+                path, keys, f"{self._origins[keys]} names this entry too; only one file can own it"
+            )
+            return
         kind = KINDS[keys[0]]
+        self._origins[keys] = path
         entry = self.entries[keys] = {}
         for key, value in table.items():
             try:
-                if key in kind.settings:
-                    kind.value(table, key)
-                    entry |= kind.resolve(key, table, self.path.parent)
+                if key in kind.accepted:
+                    kind.accepted[key].parse(value)
+                    entry |= kind.resolve(key, table, path.parent)
                     continue
-                problem = f"unknown key; {_suggestion(key, kind.settings)}"
+                problem = f"unknown key; {_suggestion(key, kind.accepted)}"
             except (ValueError, OSError, HoldfastError) as error:
                 problem = str(error)
-            if isinstance(value, dict) and key not in kind.settings:
+            if isinstance(value, dict) and key not in kind.accepted:
                 quoted = dotted((*keys[:-1], f"{keys[-1]}.{key}"))
                 problem += f" (a name with a dot needs quotes: [{quoted}])"
-            self.problems[*keys, key] = problem
+            self._add_problem(path, (*keys, key), problem)
 
 
 def _suggestion(typed: str, known: Collection[str]) -> str:

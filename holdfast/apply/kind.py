@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from holdfast import Client
-from holdfast.apply.toml_text import Keys, Table
+from holdfast.apply.toml_text import Keys, Table, write_value
 from holdfast.settings.setting import Setting
 
 Entries = dict[Keys, Table]
@@ -17,13 +17,26 @@ Entries = dict[Keys, Table]
 
 @dataclass
 class Change:
-    """Describes an entry: as it is (None if it is new), as the file names it, and as it will be."""
+    """Describes what a file asks of an entry.
+
+    Attributes:
+        before: the entry as it is, or None if it is new.
+        wanted: the values to set.
+        reset: the present values that go, because a file that owns the entry omits them.
+        after: the entry as it will be. The rehearsal fills it in.
+    """
 
     keys: Keys
     before: Table | None
     wanted: Table
-    after: Table
-    warnings: list[str]
+    reset: Table = field(default_factory=dict)
+    after: Table = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def merged(self) -> Table:
+        """Return the wanted values, and the present ones that stay."""
+        return {k: v for k, v in (self.before or {}).items() if k not in self.reset} | self.wanted
 
 
 class Kind(ABC):
@@ -36,14 +49,16 @@ class Kind(ABC):
 
     def __init__(self, *settings: Setting) -> None:
         self.settings = {each.key: each for each in settings}
+        #: The keys that a file may name.
+        self.accepted = self.settings
 
     @abstractmethod
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         """Return a cluster's entries. With ``named``, those that cannot affect these may be left out."""
 
     @abstractmethod
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
-        """Set the wanted values, keep the others, and return the result."""
+    async def write(self, bus: Client, change: Change) -> Table:
+        """Set the wanted values, reset the given ones, keep the others, and return the result."""
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         """Return each resource of a change, followed by the actions of which one must be allowed."""
@@ -53,9 +68,33 @@ class Kind(ABC):
         """Ask the real cluster what its copy cannot know. Return warnings, or raise its refusal."""
         return []
 
-    def notes(self, keys: Keys, before: Table | None, wanted: Table) -> list[str]:
-        """Return a note on each difference from the file that no run removes."""
-        return []
+    async def spare(self, bus: Client, change: Change) -> str:
+        """Take out of a change what would harm running workers or the caller. Return why, if anything."""
+        return ""
+
+    def is_idle(self, change: Change) -> bool:
+        """Tell whether a change is plainly none, so that it needs no rehearsal."""
+        before = change.before
+        return before is not None and change.merged == before and not self.why_omitted(before)
+
+    def omitted(self, present: Table, named: Table) -> Table:
+        """Return the values of a cluster's entry that its section in a file does not name."""
+        return {key: value for key, value in present.items() if key in self.settings and key not in named}
+
+    def can_reset(self, key: str) -> bool:
+        """Tell whether an existing entry can do without a key."""
+        return not (self.settings[key].fixed or key in self.required)
+
+    def omission(self, keys: Keys, key: str, value: Any) -> str:
+        """Describe a value that an entry's section omits."""
+        shown = f"{key} = {text}" if len(text := write_value(value)) <= 200 and "\n" not in text else key
+        return f"the file omits {shown}, which " + (
+            "--strict removes" if self.can_reset(key) else "no run removes"
+        )
+
+    def is_under_way(self, change: Change, present: Table | None) -> bool:
+        """Tell whether another run of the same file may have left an entry between two of its writes."""
+        return False
 
     def resolve(self, key: str, table: Table, folder: Path) -> Table:
         """Return what a key of a file stands for, or raise ``ValueError``."""
@@ -63,6 +102,10 @@ class Kind(ABC):
 
     def why_omitted(self, table: Table) -> str:
         """Return why an entry of a cluster cannot be copied, or else an empty text."""
+        return ""
+
+    def why_foreign(self, table: Table, visible: Entries) -> str:
+        """Return why an entry that the caller sees belongs to another team, or else an empty text."""
         return ""
 
     def value(self, table: Table | None, key: str) -> Any:

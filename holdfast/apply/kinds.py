@@ -6,21 +6,20 @@ import shlex
 from collections.abc import Awaitable, Collection
 from contextlib import suppress
 from fnmatch import fnmatchcase
-from pathlib import Path
 from typing import Any, get_args
 
-from holdfast import Client, Cut, GroupDefinition, GroupInfo, Quota, RouteInfo, errors
+from holdfast import Client, Quota, RouteInfo, errors
+from holdfast.apply.grants import Grants
+from holdfast.apply.groups import Groups
 from holdfast.apply.kind import Change, Entries, Kind
+from holdfast.apply.schemas import Schemas
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Binary, Flag, Headers, Interval, Json
 from holdfast.common.identities import Action
-from holdfast.schemas.files import read_schema
 from holdfast.settings import losses, units
-from holdfast.settings.group_rules import check_together, unacked_limits, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import PARTITIONS, TOPIC_SETTINGS
-from holdfast.text.positions import is_relative
 
 
 class _Topics(Kind):
@@ -29,15 +28,19 @@ class _Topics(Kind):
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         return {("topics", topic.name): self.describe(topic) for topic in await bus.topics()}
 
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
-        arguments = self.arguments(wanted)
-        if before is None:
+    async def write(self, bus: Client, change: Change) -> Table:
+        defaults = {self.settings[key].name: self.settings[key].default for key in change.reset}
+        name, arguments = change.keys[1], defaults | self.arguments(change.wanted)
+        if change.before is None:
             # An earlier change may have created the topic of the audit trail.
             with suppress(errors.TopicExistsError):
-                return self.describe(await bus.create_topic(keys[1], **arguments))
-            self.check(self.describe(await bus.topic(keys[1])), wanted)
+                return self.describe(await bus.create_topic(name, **arguments))
+            self.check(self.describe(await bus.topic(name)), change.wanted)
         arguments.pop(PARTITIONS.name, None)
-        return self.describe(await bus.change_topic(keys[1], **arguments))
+        return self.describe(await bus.change_topic(name, **arguments))
+
+    def is_under_way(self, change: Change, present: Table | None) -> bool:
+        return change.before is None and change.keys[1] == "holdfast.audit"
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         return [(f"topic:{change.keys[1]}", "manage")]
@@ -48,110 +51,16 @@ class _Topics(Kind):
         return []
 
 
-class _Schemas(Kind):
-    required = ("document",)
-    needs = _Topics.needs
-
-    async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
-        # Each schema costs a call to every broker. A schedule's record must fit its topic's schema.
-        every = named is None or any(keys[0] == "schedules" for keys in named)
-        topics = [
-            each.name for each in await bus.topics() if every or ("schemas", each.name) in (named or ())
-        ]
-        found = [await bus.schema(topic) for topic in topics]
-        return {("schemas", each.topic): self.describe(each, file=None) for each in found if each}
-
-    async def write(
-        self, bus: Client, keys: Keys, before: Table | None, wanted: Table, **options: Any
-    ) -> Table:
-        arguments = self.arguments((before or {}) | wanted)
-        document = arguments.pop("document")
-        forcing = f"holdfast schema set {keys[1]} FILE --force"
-        try:
-            info = await bus.set_schema(keys[1], document, **arguments, **options)
-        except errors.FailedPreconditionError as error:
-            if error.metadata.get("field") == "schema":
-                raise errors.FailedPreconditionError(f"{error}: {forcing}") from error
-            raise
-        if info.document != document:
-            raise errors.FailedPreconditionError(f"this is an earlier version; to go back to it: {forcing}")
-        return self.describe(info, file=None)
-
-    async def review(self, bus: Client, change: Change) -> list[str]:
-        if change.before is not None:  # The copy has only the latest version.
-            await self.write(bus, change.keys, change.before, change.wanted, dry_run=True)
-        return []
-
-    def resolve(self, key: str, table: Table, folder: Path) -> Table:
-        if key != "file":
-            return {key: table[key]}
-        if "document" in table:
-            raise ValueError("give either file or document")
-        return {"document": Json().format(read_schema(folder / self.value(table, key)))}
-
-
-class _Groups(Kind):
-    remedy = (
-        "use a new group, or stop the workers and delete this one with its positions: holdfast group delete"
-    )
-
-    async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
-        return {("groups", each.name): self._describe(each) for each in await bus.groups()}
-
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
-        old = with_changes(GroupDefinition(), self.arguments(before or {}))
-        with suppress(errors.UnknownGroupError):
-            old = (await bus.group(keys[1])).definition or old
-        check_together(new := with_changes(old, self.arguments(wanted)))
-        return self._describe(await bus.put_group(keys[1], new))
-
-    def needs(self, change: Change) -> list[tuple[Any, ...]]:
-        new = with_changes(GroupDefinition(), self.arguments(change.after))
-        reads = [(f"topic:{name}", "consume", "manage") for name in (*new.topics, *new.patterns)]
-        writes = [(f"topic:{new.dead_letter}", "publish", "manage")] if new.dead_letter else []
-        return [(f"group:{change.keys[1]}", "manage"), *reads, *writes]
-
-    def check(self, before: Table | None, wanted: Table) -> None:
-        # The settings of an implicit group are fixed only while it has members, which `review` finds out.
-        super().check(None if self.why_omitted(before or {}) else before, wanted)
-
-    async def review(self, bus: Client, change: Change) -> list[str]:
-        with suppress(errors.UnknownGroupError):
-            if (await bus.group(change.keys[1])).members:
-                super().check(change.before, change.wanted)
-        return []
-
-    def resolve(self, key: str, table: Table, folder: Path) -> Table:
-        text = str(table[key])
-        if isinstance(self.settings[key].unit, units.Start) and (is_relative(text) or "cut:" in text):
-            raise ValueError(
-                "a file needs earliest, latest or a date; `holdfast group seek` takes the others"
-            )
-        return {key: table[key]}
-
-    def why_omitted(self, table: Table) -> str:
-        return "a consumer created it without a definition" if "implicit" in table else ""
-
-    def _describe(self, group: GroupInfo) -> Table:
-        definition = group.definition or GroupDefinition()
-        table = self.describe(definition) | {"max_unacked": definition.max_unacked}
-        if definition.max_unacked in (None, unacked_limits(definition)[0]):
-            del table["max_unacked"]  # Its default depends on the other settings.
-        if isinstance(definition.start, Cut):
-            del table["start"]  # A cut means nothing to another cluster.
-        return table | ({"implicit": True} if group.implicit or not group.definition else {})
-
-
 class _Routes(Kind):
     required = ("topics", "to")
 
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         return {("routes", route.name): self._describe(route) for route in await bus.routes()}
 
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
-        table = wanted if before is None else before | wanted | {"start": "latest"}
+    async def write(self, bus: Client, change: Change) -> Table:
+        table = change.merged | ({} if change.before is None else {"start": "latest"})
         arguments: Table = {name: value or None for name, value in self.arguments(table).items()}
-        return self._describe(await bus.set_route(keys[1], **arguments))
+        return self._describe(await bus.set_route(change.keys[1], **arguments))
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         targets = (change.after["to"], change.after.get("dead_letter"), self.value(change.before, "to"))
@@ -170,6 +79,9 @@ class _Routes(Kind):
         filled = [topic.name for topic in added if any(part.records for part in topic.partition_info)]
         return [f"the route skips the records that {name} already has" for name in filled]
 
+    def why_foreign(self, table: Table, visible: Entries) -> str:
+        return "" if ("topics", table["to"]) in visible else f"you have no grant on its target {table['to']}"
+
     def reads(self, table: Table | None, topic: str) -> bool:
         """Tell whether a route reads a topic."""
         listed, excluded = (
@@ -187,11 +99,12 @@ class _Schedules(Kind):
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         return {("schedules", each.name): self.describe(each) for each in await bus.schedules()}
 
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
+    async def write(self, bus: Client, change: Change) -> Table:
+        keys, before, wanted = change.keys, change.before, change.wanted
         if before is not None and (reason := self.why_omitted(before)):
             raise errors.PermissionDeniedError(reason)
         replaced = ("cron", "timezone") if "every" in wanted else ("every",) if "cron" in wanted else ()
-        arguments = self.arguments({k: v for k, v in (before or {}).items() if k not in replaced} | wanted)
+        arguments = self.arguments({k: v for k, v in change.merged.items() if k not in replaced} | wanted)
         paused = arguments.pop("paused", False)
         info = await bus.set_schedule(keys[1], **arguments)
         if info.paused != paused:
@@ -207,6 +120,9 @@ class _Schedules(Kind):
         await _refuse_hidden(bus.schedule(change.keys[1]))
         return []
 
+    def is_under_way(self, change: Change, present: Table | None) -> bool:
+        return present is not None and present | {"paused": True} == change.after | {"paused": True}
+
     def why_omitted(self, table: Table) -> str:
         return "" if "value" in table else f"reading its record needs a grant to consume {table['topic']}"
 
@@ -220,44 +136,13 @@ class _Quotas(Kind):
             for each in await bus.quotas()
         }
 
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
-        arguments = self.arguments((before or {}) | wanted)
-        if before and not any(arguments.values()):
+    async def write(self, bus: Client, change: Change) -> Table:
+        keys, arguments = change.keys, self.arguments(change.merged)
+        if change.before and not any(arguments.values()):
             target = shlex.join([keys[1], *(f"--topic={topic}" for topic in keys[3:])])
             raise errors.InvalidArgumentError(f"no limit would be left; run: holdfast quota remove {target}")
         await bus.set_quota(keys[1], *keys[3:], **arguments)
         return self.describe(Quota(keys[1], **arguments))
-
-
-class _Grants(Kind):
-    async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
-        if named is not None and all(keys[0] != "grants" for keys in named):
-            return {}
-        found: Entries = {}
-        for grant in sorted(await bus.grants(), key=lambda each: (each.action, each.pattern)):
-            found.setdefault(("grants", grant.identity), {}).setdefault(grant.action, []).append(
-                grant.pattern
-            )
-        return found
-
-    async def write(self, bus: Client, keys: Keys, before: Table | None, wanted: Table) -> Table:
-        after = dict(before or {})
-        for action in get_args(Action):
-            for pattern in sorted(set(self.value(wanted, action)) - set(self.value(before, action))):
-                await bus.allow(keys[1], action, pattern)
-                after[action] = sorted([*after.get(action, ()), pattern])
-        if not after:
-            raise errors.InvalidArgumentError("name at least one grant")
-        return after
-
-    def notes(self, keys: Keys, before: Table | None, wanted: Table) -> list[str]:
-        text = "a grant stays although the file does not list it; to remove it: holdfast auth disallow"
-        return [
-            f"{text} {shlex.join([keys[1], action, pattern])}"
-            for action in wanted
-            for pattern in self.value(before, action)
-            if pattern not in self.value(wanted, action)
-        ]
 
 
 async def _refuse_hidden(lookup: Awaitable[object]) -> None:
@@ -274,6 +159,7 @@ def _key(name: str, unit: units.Unit, default: Any = None, **more: Any) -> Setti
     return Setting(name, unit, "", default, **more)
 
 
+_ENFORCED = losses.Loss("refuses invalid records from now on", lambda _, new: new == "enforce")
 ROUTES = _Routes(
     *(GROUP_SETTINGS[name] for name in ("topics", "exclude", "where")),
     _key("to", units.Name("TOPIC")),
@@ -281,15 +167,17 @@ ROUTES = _Routes(
     GROUP_SETTINGS["dead_letter"]._replace(loss=losses.FAILED),
     _key("start", units.Start(), "latest"),
 )
+GRANTS = Grants(*(_key(action, units.Names("PATTERN"), ()) for action in get_args(Action)))
 #: The sections, in the order in which they usually depend on each other.
 KINDS: dict[str, Kind] = {
     "topics": _Topics(*TOPIC_SETTINGS.values()),
-    "schemas": _Schemas(
-        _key("mode", units.Choice(enforce=0, warn=1), "enforce"),
+    "schemas": Schemas(
+        _key("mode", units.Choice(enforce=0, warn=1), "enforce", loss=_ENFORCED),
         _key("file", units.Unit()),
+        _key("type", units.Unit()),
         _key("document", Json()),
     ),
-    "groups": _Groups(*GROUP_SETTINGS.values()),
+    "groups": Groups(),
     "routes": ROUTES,
     "schedules": _Schedules(
         _key("topic", units.Name("TOPIC")),
@@ -307,5 +195,5 @@ KINDS: dict[str, Kind] = {
         _key("requests_per_second", units.Count(), 0, zero="there is no limit"),
         _key("streams", units.Count(), 0, zero="there is no limit"),
     ),
-    "grants": _Grants(*(_key(action, units.Names("PATTERN"), ()) for action in get_args(Action))),
+    "grants": GRANTS,
 }

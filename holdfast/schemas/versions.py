@@ -68,7 +68,7 @@ class Proposal:
         """Compare the proposal with a topic's versions, which begin with the latest."""
         if not versions or (latest := versions[0]).document == self.text:
             return Plan(self.text)
-        same = None if force else next(filter(self._describes, versions), None)
+        same = None if force else next((each for each in versions if self.describes(each.document)), None)
         if same is latest:
             return self._unchanged(versions)
         conflict, warnings = self._verdict(versions)
@@ -86,10 +86,17 @@ class Proposal:
             return Plan(self.text, [f"{earlier} is replaced", *warnings])
         return Plan(None, [f"{earlier} stays in place with its mode; use force to go back"])
 
+    def describes(self, stored: str) -> bool:
+        """Tell whether the text of a stored version has the rules of the proposal."""
+        # Texts are compared because True equals 1 in Python.
+        return to_text(normal_form(parse(stored))) == to_text(self._rules) or (
+            self._is_legacy(stored) and to_text(_legacy_form(parse(stored))) == to_text(self._legacy_rules)
+        )
+
     def _unchanged(self, versions: Sequence[SchemaVersion]) -> Plan:
         """Plan for the type of the latest version, if its text differs."""
         latest = versions[0]
-        if self._is_legacy(latest):
+        if self._is_legacy(latest.document):
             # Clients of release 0.5 would fail to start under the new text.
             hint = (
                 f"version {latest.version} describes this type by the rules of release 0.5, and stays in "
@@ -121,7 +128,7 @@ class Proposal:
                 conflict = f"the new schema may refuse records of version {old.version} ({changes})"
             if conflict or old.breaking:
                 break
-        if not conflict and self._is_legacy(latest := versions[0]):
+        if not conflict and self._is_legacy((latest := versions[0]).document):
             stored = normal_form(parse(latest.document))
             if paths := _broken_paths(compare(self._rules, stored)):
                 warnings.append(f"version {latest.version} checked {paths} less strictly; run check_schema")
@@ -133,20 +140,14 @@ class Proposal:
         """Return the differences that come from the type, and not from the release that described it."""
         order = -1 if reverse else 1
         found = compare(*(self._rules, normal_form(parse(old.document)))[::order])
-        if not found or not self._is_legacy(old):
+        if not found or not self._is_legacy(old.document):
             return found
         legacy = compare(*(self._legacy_rules, _legacy_form(parse(old.document)))[::order])
         places = {(each.path, each.breaks) for each in legacy}
         return [each for each in found if (each.path, each.breaks) in places]
 
-    def _describes(self, old: SchemaVersion) -> bool:
-        # Texts are compared because True equals 1 in Python.
-        return to_text(normal_form(parse(old.document))) == to_text(self._rules) or (
-            self._is_legacy(old) and to_text(_legacy_form(parse(old.document))) == to_text(self._legacy_rules)
-        )
-
-    def _is_legacy(self, old: SchemaVersion) -> bool:
-        return self._kind is not None and GENERATED not in old.document
+    def _is_legacy(self, stored: str) -> bool:
+        return self._kind is not None and GENERATED not in stored
 
     @cached_property
     def _legacy_rules(self) -> Any:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from holdfast.apply import plan
-from holdfast.apply.file import SetupFile
+from holdfast.apply.file import SetupFiles
 from holdfast.client.client import Client
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import LATEST
@@ -55,4 +55,5 @@ async def scratch_like(bus: Client) -> AsyncIterator[Client]:
 async def set_up(node: LocalNode, clock: VirtualClock, path: Path) -> None:
     """Apply a file to a broker in memory."""
     async with local_client(node, clock, archive=True) as bus:
-        await plan.make(bus, await plan.plan(bus, SetupFile(path), scratch_like), lambda _: None)
+        planned = await plan.plan(bus, SetupFiles(path), scratch_like)
+        await plan.make(bus, planned.changes, lambda _: None)

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from holdfast.apply import plan
-from holdfast.apply.file import SetupFile
+from holdfast.apply.file import SetupFiles
 from holdfast.apply.toml_text import write_tables
 from holdfast.cluster.levels import LATEST
 from holdfast.testing.broker import LocalBroker
@@ -29,17 +29,27 @@ async def empty_cluster(level=LATEST, archive=False):
         await node.close()
 
 
-async def planned(bus, text, **options):
+async def plan_of(bus, text, **options):
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "bus.toml")
         path.write_bytes(text.encode() if isinstance(text, str) else text)
-        return await plan.plan(bus, SetupFile(path), scratch_like, **options)
+        return await plan.plan(bus, SetupFiles(path), scratch_like, **options)
 
 
-async def apply(bus, text):
-    changes = await planned(bus, text)
+async def planned(bus, text, **options):
+    return (await plan_of(bus, text, **options)).changes
+
+
+async def apply(bus, text, **options):
+    changes = await planned(bus, text, **options)
     await plan.make(bus, changes, lambda _: None)
     return changes
+
+
+async def passes(bus, text, *, strict, names=("*",)):
+    """Tell whether `apply --check` exits with 0."""
+    changes, left = await plan_of(bus, text, authorise=False, strict=strict, names=names)
+    return not changes and not any(each.fails(strict=strict) for each in left)
 
 
 async def exported(bus):

@@ -1,7 +1,8 @@
 """An export, applied to an empty cluster, gives the same cluster and the same export."""
 
 import asyncio
-from dataclasses import asdict
+from contextlib import suppress
+from dataclasses import asdict, replace
 from datetime import UTC, datetime
 
 import pytest
@@ -9,9 +10,9 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from holdfast import BacklogLimit, GroupDefinition, Retry, connect
-from holdfast.errors import ConfigurationError
+from holdfast.errors import ConfigurationError, HoldfastError
 from holdfast.testing import TestBus
-from tests.apply.kit import apply, empty_cluster, exported, planned
+from tests.apply.kit import apply, empty_cluster, exported, passes, planned
 
 
 def some(**options):
@@ -25,6 +26,7 @@ def seconds(low, high):
 NAMES = st.text("aB1._-", max_size=4).map("n{}".format)
 TEXT = st.text(max_size=8) | st.text("'\"\\\n\r\x1b\x9b é", max_size=8)
 BYTES = st.binary(max_size=8) | TEXT.map(str.encode)
+ACTIONS = ["publish", "consume", "manage"]
 AMOUNTS = st.integers(1, 10**12)
 CONDITIONS = st.sampled_from(['json.a == "x"', "json.a == 'é' ||\n json.b == \"\\n\""])
 TOPICS = some(
@@ -75,7 +77,7 @@ async def fill(bus, draw):
         await bus.set_schema(name, {"enum": [None, draw(TEXT)]}, **draw(some(mode=st.just("warn"))))
         for identity, topic in draw(st.lists(st.sampled_from([("*", ""), ("*", name), ("topics", name)]))):
             await bus.set_quota(identity, topic, bytes_per_second=draw(AMOUNTS))
-        await bus.allow("a.b", draw(st.sampled_from(["publish", "consume", "manage"])), f"topic:{name}*")
+        await bus.allow("a.b", draw(st.sampled_from(ACTIONS)), f"topic:{name}*")
 
 
 async def seen_by_a_client(bus):
@@ -98,6 +100,76 @@ def test_an_export_applied_to_an_empty_cluster_gives_the_same_export(data):
             await apply(second, text)
             assert await exported(second) == (text, [])
             assert await seen_by_a_client(second) == await seen_by_a_client(first)
+
+    asyncio.run(check())
+
+
+async def change_at_random(bus, draw):
+    """Make one change as a person would. Some changes are refused, and some leave all as it was."""
+    name = draw(st.sampled_from([each.name for each in await bus.routes()] or ["new"]))
+
+    def one_of(options):
+        return dict(list(draw(options).items())[-1:])
+
+    async def change_group():
+        old = (await bus.group(name)).definition
+        await bus.put_group(name, replace(old, **one_of(GROUPS | some(where=st.just("")))))
+
+    async def replace_group():
+        await bus.delete_group(name)
+        await bus.put_group(name, GroupDefinition(topics=name, dead_letter="dead", **draw(TENANTS)))
+
+    async def replace_topic():
+        await bus.delete_topic("dead")
+        await bus.create_topic("dead", partitions=draw(st.integers(1, 2)))
+
+    topic = st.sampled_from([name, "copies"])
+    grant = st.tuples(
+        st.sampled_from(["a.b", "c"]), st.sampled_from(ACTIONS), st.sampled_from([f"topic:{name}*", "*"])
+    )
+    limits = TOPICS.map(lambda each: {k: v for k, v in each.items() if k != "partitions"}) | AGES
+    steps = [
+        lambda: bus.change_topic(draw(topic), **one_of(limits)),
+        lambda: bus.change_topic(name, **one_of(some(retention_ms=st.just(0), compact_after_ms=st.just(0)))),
+        change_group,
+        replace_group,
+        replace_topic,
+        lambda: bus.create_topic("new"),
+        lambda: bus.put_group("new", GroupDefinition(topics=name)),
+        lambda: bus.set_route(draw(topic), [name, "x*"], to="copies", **draw(ROUTES)),
+        lambda: bus.delete_route(name),
+        lambda: bus.set_schedule(draw(topic), "copies", draw(BYTES), **draw(RECORDS), **draw(TIMINGS)),
+        lambda: bus.pause_schedule(name),
+        lambda: bus.resume_schedule(name),
+        lambda: bus.set_schema(draw(topic), {"title": draw(TEXT)}, force=True),
+        lambda: bus.delete_schema(draw(topic)),
+        lambda: bus.set_quota("*", draw(st.sampled_from(["", name])), requests_per_second=draw(AMOUNTS)),
+        lambda: bus.remove_quota("*"),
+        lambda: bus.allow(*draw(grant)),
+        lambda: bus.disallow(*draw(grant)),
+        lambda: bus.publish("copies", b"{}", key=b"k"),
+    ]
+    with suppress(HoldfastError):
+        await draw(st.sampled_from(steps))()
+
+
+@pytest.mark.slow
+@settings(max_examples=15, phases=[Phase.generate])
+@given(st.data())
+def test_the_strict_check_fails_exactly_when_a_new_export_would_differ(data):
+    async def check():
+        async with empty_cluster(archive=True) as bus:
+            await fill(bus, data.draw)
+            new, _ = await exported(bus)
+            for _ in range(6):
+                old = new
+                await change_at_random(bus, data.draw)
+                new, _ = await exported(bus)
+                try:
+                    passed = await passes(bus, old, strict=True)
+                except ConfigurationError:
+                    passed = False
+                assert passed == (new == old), f"{old}\n-- became --\n{new}"
 
     asyncio.run(check())
 

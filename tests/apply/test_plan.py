@@ -1,13 +1,16 @@
 """A file is checked as a whole, changes only what it names, and can be applied again."""
 
 import itertools
+import re
 
 import pytest
 
 import holdfast
 from holdfast.apply import plan
+from holdfast.apply.file import SetupFiles
 from holdfast.errors import ConfigurationError, FailedPreconditionError, UnavailableError
 from holdfast.testing import TestBus
+from holdfast.testing.scratch import scratch_like
 from tests.apply.kit import EXAMPLE, apply, empty_cluster, exported, planned
 
 
@@ -94,7 +97,7 @@ async def test_all_mistakes_are_reported_at_once_with_their_lines(bus):
         ('to = "rentals"', "circle"),
         ("[schedules.stocktake]", ""),
         ('cron = "61 * * * *"', "schedules.stocktake.cron"),
-        ("[schemas.rentals]", "holdfast schema set rentals FILE --force"),
+        ("[schemas.rentals]", "for a breaking change, follow docs/build/changing-types.md"),
         ("""document = '{"type": "string"}'""", ""),
         ("[schemas.chores]", ""),
         ('file = "absent.json"', "absent.json"),
@@ -114,9 +117,38 @@ async def test_a_file_that_is_not_toml_is_reported_with_its_line(bus):
     assert (await problems(bus, "\n# für\n".encode("cp1252")))[0].startswith("2: this is not UTF-8")
 
 
-async def test_an_earlier_schema_does_not_pass_for_applied(bus):
-    await bus.set_schema("rentals", {"type": "object", "required": ["cents"], "title": "Order"})
-    assert "earlier version" in (await problems(bus, EXAMPLE))[0]
+async def test_messages_name_the_keys_of_the_file(bus):
+    for text, expected in {
+        'topics.rentals.max_record = "1024KiB"\ngroups.dunning.jitter = 0': "raise its max_record",
+        'topics.rentals.max_record = "1GiB"': "max_record 1073741824 is over",
+        'groups.g = {topics = "chores", max_backoff = "500ms"}': "first_backoff is 1s, more than max_backoff",
+        'groups.dunning.dead_letter = "none"': "records go after attempts",
+        'groups.dunning.dead_letter = "rentals"': "dead_letter 'rentals' is a topic",
+        'routes.bulk.dead_letter = "a b"': "dead_letter",
+        'routes.bulk.to = "a b"': "routes.bulk.to",
+        'routes.bulk.new_key = "json."': "routes.bulk.new_key",
+        'schedules.stocktake.every = "0.001s"': "schedules.stocktake.every",
+        'schedules.stocktake.timezone = "Mars"': "schedules.stocktake.timezone",
+        'groups.g.topics = "retention_ms"': "a topic 'retention_ms'",
+    }.items():
+        (problem,) = await problems(bus, text)
+        assert expected in problem
+        assert not re.search(r"_ms\b(?!')|_us\b|_bytes|_topic\b|retry\.|limits\.", problem)
+
+
+async def test_several_files_are_one_set_up_in_which_each_entry_has_one_owner(bus, tmp_path):
+    first, second = tmp_path / "first.toml", tmp_path / "second.toml"
+    first.write_text('[groups.g]\ntopics = "a"\n[topics.b]')
+    second.write_text("[topics.a]")
+    changes, _ = await plan.plan(bus, SetupFiles(first, second, first), scratch_like)
+    assert [change.keys[1] for change in changes] == ["b", "a", "g"]
+    first.write_text('[groups.g]\ntopics = "c"\n[topics.b]')
+    second.write_text("[topics.a]\nx = 1\n\n[topics.b]")
+    expected = (
+        r"first.toml:2: groups.g.topics.*\n.*second.toml:2: topics.a.x.*\n.*second.toml:4: .*first.toml names"
+    )
+    with pytest.raises(ConfigurationError, match=expected):
+        await plan.plan(bus, SetupFiles(first, second), scratch_like)
 
 
 async def test_a_lower_feature_level_refuses_before_anything_changes():
@@ -193,16 +225,18 @@ class Interrupted:
 
 
 @pytest.mark.slow
-async def test_a_run_that_is_interrupted_at_any_step_can_be_repeated():
+@pytest.mark.parametrize("by_a_replica", [False, True])
+async def test_a_run_that_is_interrupted_at_any_step_can_be_repeated_or_completed(by_a_replica):
     text = EXAMPLE.replace("cron =", "paused = true\ncron =") + 'consume = ["a", "b"]'
     results = set()
     for writes in itertools.count(1):
         async with empty_cluster() as bus:
             await bus.create_topic("rentals", partitions=6)
+            earlier_plan = await planned(bus, text) if by_a_replica else None
             try:
                 await apply(Interrupted(bus, writes), text)
             except UnavailableError:
-                await apply(bus, text)
+                await plan.make(bus, earlier_plan or await planned(bus, text), lambda _: None)
                 results.add((await exported(bus))[0])
             else:
                 assert results == {(await exported(bus))[0]}

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import importlib
 import inspect
-import os
-import sys
 import traceback
-from operator import attrgetter
 from typing import Any
 
 import typer
 
 import holdfast
+from holdfast.common.importing import import_object
 
 
 def load_object(reference: str) -> Any:
@@ -21,23 +18,10 @@ def load_object(reference: str) -> Any:
     Raises:
         typer.BadParameter: the reference is malformed or names nothing, or the import fails.
     """
-    name, _, attribute = reference.partition(":")
-    name = os.path.normpath(name).removesuffix(".py").replace(os.sep, ".")
-    if not attribute or name.startswith("."):
-        raise typer.BadParameter(f"{reference!r} is not of the form module:attribute")
-    if os.getcwd() not in sys.path:
-        sys.path.insert(0, os.getcwd())
     try:
-        module = importlib.import_module(name)
-    except Exception as error:
-        if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
-            raise typer.BadParameter(f"no module {name!r} is installed or in the current folder") from None
-        traceback.print_exc()  # The fault is in the user's code, so the user needs its place.
-        raise typer.BadParameter(f"importing {name!r} failed: {error!r}") from error
-    try:
-        return attrgetter(attribute)(module)
-    except AttributeError:
-        raise typer.BadParameter(f"module {name!r} has no attribute {attribute!r}") from None
+        return import_object(reference)
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from error
 
 
 def load_client(target: str) -> holdfast.Client | holdfast.SyncClient:

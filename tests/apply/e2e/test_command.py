@@ -8,7 +8,7 @@ import pytest
 from holdfast.cli.run import run
 from holdfast.errors import ConfigurationError
 from holdfast.testing import embedded_broker_sync
-from tests.apply.kit import EXAMPLE, apply, exported, planned
+from tests.apply.kit import EXAMPLE, apply, exported, passes, plan_of, planned
 from tests.support.secure_clients import secured
 
 pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
@@ -26,8 +26,11 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
         assert "create topics.rentals\n  + partitions = 6" in command(1, file, "--check", "--yes").out
         assert "add --yes" in command(2, file).err
         monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-        monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
+        questions = []
+        monkeypatch.setattr("typer.confirm", lambda text, **_: questions.append(text))
         command(1, file)
+        assert questions[0].startswith("Make 10 changes in cluster ")
+        assert questions[0].endswith(f" at {address}?")
         assert command(0, "--export").out == ""
         result = json.loads(command(0, file, "--yes", "--json").out)
         assert (result["applied"], len(result["changes"])) == (True, 10)
@@ -39,6 +42,17 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
         assert command(0, file, "--check").err == ""
         file.write_text("grants.shop.publish = []")
         assert "holdfast auth disallow shop publish rentals" in command(0, file).err
+        command(0, file, "--check")
+        assert "no file names" not in command(1, file, "--check", "--strict", "--names", "x*").err
+        command(1, file, "--strict")  # The person declines.
+        assert '- publish = ["rentals"]' in command(0, file, "--strict", "--yes").out
+        command(0, file, "--check", "--strict", "--names", "x*")
+        found = json.loads(command(1, file, "--check", "--strict", "--names", "d*", "--json").out)
+        assert [(each["keys"], each["cause"]) for each in found["differences"]] == [
+            (["groups", "dunning"], "unnamed")
+        ]
+        (other := tmp_path / "other.toml").write_text(command(0, "--export", "--names", "d*").out)
+        command(0, file, other, "--check", "--strict", "--names", "d*")
         file.write_text("")
         assert "no entries" in command(0, file, "--check").err
         file.write_text("[topics.a]\nx = 1\ny = 2")
@@ -67,8 +81,29 @@ async def test_a_team_needs_grants_only_for_its_own_names(tmp_path):
         assert len(await apply(team, own)) == 3
         text, notes = await exported(team)
         assert "report" not in text
-        for omitted in ("the quotas", "the grants", "schedules.stocktake"):
+        for omitted in ("the quotas", "the grants", "schedules.stocktake", "routes.bulk"):
             assert f"left out {omitted}" in " ".join(notes)
+        assert await passes(team, text, strict=True)
+        assert not await passes(team, own, strict=True)
+        assert await passes(team, own, strict=True, names=["team*"])
+        _, left = await plan_of(team, own, strict=True, names=["team*"])
+        assert [str(each) for each in left] == [
+            f"{each}: only an administrator can check these" for each in ("quotas", "grants")
+        ]
+
+
+async def test_a_strict_run_revokes_the_administration_of_others_but_not_of_the_caller(tmp_path):
+    async with secured(tmp_path) as cluster:
+        deploy = await cluster.as_("deploy", "manage *", "publish a")
+        await cluster.admin.allow("shop", "manage", "*")
+        text = "[grants.deploy]\n[grants.shop]"
+        await apply(deploy, text, strict=True)
+        assert [(each.identity, each.action) for each in await deploy.grants()] == [("deploy", "manage")]
+        changes, (difference,) = await plan_of(deploy, text, strict=True)
+        assert not changes
+        assert "makes you an administrator" in difference.text
+        await apply(cluster.admin, text, strict=True)  # The brokers' settings name this administrator.
+        assert await cluster.admin.grants() == []
 
 
 async def test_the_name_of_a_hidden_route_or_schedule_is_refused_before_anything_changes(tmp_path):

@@ -1,0 +1,75 @@
+"""Finds what a cluster has beyond its files, and what a plan therefore leaves different."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from typing import Literal, NamedTuple
+
+from holdfast import Client
+from holdfast.apply.kind import Change, Entries
+from holdfast.apply.kinds import KINDS
+from holdfast.apply.toml_text import Keys, Table, dotted
+from holdfast.errors import HoldfastError
+
+
+class Difference(NamedTuple):
+    """Describes a difference that a plan's changes leave.
+
+    Attributes:
+        cause: "spared" if the file asks for a harmful change, "omitted" for a value that the entry's section
+            omits, "unnamed" for an entry without a section, and "unchecked" for what an export leaves out.
+    """
+
+    keys: Keys
+    cause: Literal["spared", "omitted", "unnamed", "unchecked"]
+    text: str
+
+    def __str__(self) -> str:
+        return f"{dotted(self.keys)}: {self.text}"
+
+    def fails(self, *, strict: bool) -> bool:
+        """Tell whether this difference fails a check."""
+        return self.cause == "spared" or (strict and self.cause != "unchecked")
+
+
+def with_names(entries: Entries, patterns: Sequence[str]) -> Entries:
+    """Return the entries whose names match a pattern. A quota also has the name of its topic."""
+    return {
+        keys: table
+        for keys, table in entries.items()
+        if any(fnmatchcase(name, pattern) for name in keys[1::2] for pattern in patterns)
+    }
+
+
+def why_left_out(keys: Keys, present: Entries) -> str:
+    """Return why an export leaves an entry out, or else an empty text."""
+    kind = KINDS[keys[0]]
+    return kind.why_omitted(present[keys]) or kind.why_foreign(present[keys], present)
+
+
+def unnamed(present: Entries, named: Entries, patterns: Sequence[str]) -> Iterator[Difference]:
+    """Yield the entries of a cluster that match a pattern, and that no file names."""
+    for keys in with_names(present, patterns):
+        if keys not in named:
+            if reason := why_left_out(keys, present):
+                yield Difference(keys, "unchecked", f"no file names this entry, and {reason}")
+            else:
+                yield Difference(keys, "unnamed", "no file names this entry")
+
+
+async def omitted(copy: Client, keys: Keys, table: Table, named: Table, *, strict: bool) -> list[Difference]:
+    """Return the values that an entry has after the rehearsal, although its section omits them."""
+    kind = KINDS[keys[0]]
+    values = kind.omitted(table, named)
+    reset = {key: value for key, value in values.items() if kind.can_reset(key)}
+    # A value that survives its reset follows from the named ones, as tombstone_ttl does from compact_after.
+    implied = reset if strict else {}
+    if reset and not strict:
+        with suppress(HoldfastError):
+            after = await kind.write(copy, Change(keys, table, {}, reset))
+            implied = {key: value for key, value in reset.items() if after.get(key) == table[key]}
+    return [
+        Difference(keys, "omitted", kind.omission(keys, k, v)) for k, v in values.items() if k not in implied
+    ]

@@ -1,0 +1,123 @@
+"""Connects the section ``groups`` to the calls of the client."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any
+
+from holdfast import Client, Cut, GroupDefinition, GroupInfo, errors
+from holdfast.apply.kind import Change, Entries, Kind
+from holdfast.apply.toml_text import Keys, Table
+from holdfast.apply.units import Flag
+from holdfast.settings.group_rules import check_together, unacked_limits, with_changes
+from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.setting import Setting
+from holdfast.text.positions import is_relative
+
+#: This key says how to read a section. The cluster does not store it.
+_HANDLER_OWNS = "handler_owns_omitted"
+
+
+class Groups(Kind):
+    """Shares groups with the workers, which update them too."""
+
+    remedy = (
+        "use a new group, or stop the workers and delete this one with its positions: holdfast group delete"
+    )
+
+    def __init__(self) -> None:
+        super().__init__(*GROUP_SETTINGS.values())
+        self.accepted = self.settings | {_HANDLER_OWNS: Setting(_HANDLER_OWNS, Flag(), "", False)}
+
+    async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
+        return {("groups", each.name): self._describe(each) for each in await bus.groups()}
+
+    async def write(self, bus: Client, change: Change) -> Table:
+        old = with_changes(GroupDefinition(), self.arguments(change.before or {}))
+        with suppress(errors.UnknownGroupError):
+            old = (await bus.group(change.keys[1])).definition or old
+        # With None, the brokers choose a default that suits the other settings, but they keep a filter.
+        cleared = {
+            each.name: each.default if each.feature or each.unit.is_list else None
+            for key, each in self.settings.items()
+            if key in change.reset or (key == "max_backoff" and key not in change.merged)
+        }
+        check_together(new := with_changes(old, cleared | self.arguments(change.wanted)))
+        return self._describe(await bus.put_group(change.keys[1], new))
+
+    def needs(self, change: Change) -> list[tuple[Any, ...]]:
+        new = with_changes(GroupDefinition(), self.arguments(change.after))
+        reads = [(f"topic:{name}", "consume", "manage") for name in (*new.topics, *new.patterns)]
+        writes = [(f"topic:{new.dead_letter}", "publish", "manage")] if new.dead_letter else []
+        return [(f"group:{change.keys[1]}", "manage"), *reads, *writes]
+
+    def check(self, before: Table | None, wanted: Table) -> None:
+        # The settings of an implicit group are fixed only while it has members, which `review` finds out.
+        super().check(None if self.why_omitted(before or {}) else before, wanted)
+
+    async def spare(self, bus: Client, change: Change) -> str:
+        spared = []
+        for key in ("topics", "patterns"):
+            listed = self.value(change.merged, key)
+            if dropped := [each for each in self.value(change.before, key) if each not in listed]:
+                group = await bus.group(change.keys[1])
+                if read := [each for each in dropped if _may_be_read(group, each)]:
+                    change.wanted[key] = sorted({*listed, *read})
+                    change.reset.pop(key, None)
+                    spared += read
+        if not spared:
+            return ""
+        if "patterns" in change.wanted:
+            change.reset.pop("exclude", None)  # A handler's exclusions belong to its patterns.
+        return (
+            f"the group goes on reading {', '.join(spared)}, which the file omits, because running workers "
+            "may need those records; if the file is behind a deploy, bring it up to date"
+        )
+
+    async def review(self, bus: Client, change: Change) -> list[str]:
+        with suppress(errors.UnknownGroupError):
+            if (await bus.group(change.keys[1])).members:
+                super().check(change.before, change.wanted)
+                if lost := [key for key in change.reset if change.after.get(key) != change.reset[key]]:
+                    return [
+                        f"a running worker may have set {', '.join(lost)}, so the file may be behind a "
+                        f"deploy; to leave such options to the handler, write {_HANDLER_OWNS} = true"
+                    ]
+        return []
+
+    def omitted(self, present: Table, named: Table) -> Table:
+        return {} if named.get(_HANDLER_OWNS) else super().omitted(present, named)
+
+    def omission(self, keys: Keys, key: str, value: Any) -> str:
+        return f"{super().omission(keys, key, value)}; if the handler sets it, write {_HANDLER_OWNS} = true"
+
+    def resolve(self, key: str, table: Table, folder: Path) -> Table:
+        text = str(table[key])
+        if key == "start" and (is_relative(text) or "cut:" in text):
+            raise ValueError(
+                "a file needs earliest, latest or a date; `holdfast group seek` takes the others"
+            )
+        return {key: table[key]}
+
+    def why_omitted(self, table: Table) -> str:
+        return "a consumer created it without a definition" if "implicit" in table else ""
+
+    def _describe(self, group: GroupInfo) -> Table:
+        definition = group.definition or GroupDefinition()
+        table = self.describe(definition) | {"max_unacked": definition.max_unacked}
+        if definition.max_unacked in (None, unacked_limits(definition)[0]):
+            del table["max_unacked"]  # Its default depends on the other settings.
+        if isinstance(definition.start, Cut):
+            del table["start"]  # A cut means nothing to another cluster.
+        return table | ({"implicit": True} if group.implicit or not group.definition else {})
+
+
+def _may_be_read(group: GroupInfo, source: str) -> bool:
+    """Tell whether a member may read a topic or pattern. Only the owners of partitions can show more."""
+    members = {each.id for each in group.members}
+    owners = {each.owner for each in group.partitions if fnmatchcase(each.topic, source)}
+    has_owners = owners and group.definition and group.definition.ordering == "partition"
+    return bool(members & owners if has_owners else members)
