@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.join_queue import JoinQueue
 from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
 from holdfast.storage.damage import DamagedRowError
 
@@ -101,10 +102,16 @@ class Admission:
         if state.gathering and session.hello.holding and not state.members.seats[session.member].inherited:
             # An earlier leader removed this member, and may have given its records to one that is still away.
             return
+        # A partition stays with its owner's seat. Without owners, only a new leader's wait keeps records.
+        is_waited_for = state.members.seats[session.member].inherited if state.owned else state.gathering
         try:
             # While a new leader waits for returning members, none of their records may go to others.
             kept = lease_recovery.resume(
-                state.context, state.partitions, session, is_gathering=state.gathering
+                state.context,
+                state.partitions,
+                session,
+                is_gathering=state.gathering,
+                was_awaited=is_waited_for or session.earlier is not None,
             )
         except DamagedRowError as damage:
             state.context.damaged(damage)
@@ -226,6 +233,10 @@ class Admission:
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
+            # Another member may handle the start of a run again, so the rest must not be acked late.
+            flows = (partition.flow for partition in state.partitions)
+            if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
+                session.assignment_due = session.has_lost_run = True
             blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), is_silent=True)
             self.take_back(session, now, blamed, keep=now)
         if longest:

@@ -95,6 +95,7 @@ def settle_late(
             settling.settle(flow.key, above, now, receipt)
             if flow.window.floor > flow.durable:
                 settling.floor(flow.key, flow.window.floor, now)
+            progress.keep_until_stored(partition, None)
             progress.lease_ended(partition)
     return refused
 

@@ -11,8 +11,10 @@ from collections.abc import Iterable, Iterator
 from holdfast.cluster.delivery.fetching.scheduler import Effort, take_up
 from holdfast.cluster.delivery.group import messages
 from holdfast.cluster.delivery.group.blame import Suspects
+from holdfast.cluster.delivery.group.claim_order import keep_in_order
 from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
+from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.membership.hello import Held
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder
@@ -52,8 +54,12 @@ def resume(
     session: Session,
     *,
     is_gathering: bool,
+    was_awaited: bool,
 ) -> list[bus_pb2.Holding]:
     """Restore a returning member's leases on the records that it works on; return those that it keeps.
+
+    Args:
+        was_awaited: no other member has been sent the records while this one was away.
 
     Raises:
         DamagedRowError: with ``is_gathering`` only: a batch is damaged on this node.
@@ -68,7 +74,12 @@ def resume(
             partition = partitions.named(held.topic, held.partition)
             if partition is not None and partition.owner in ("", session.member):
                 try:
-                    kept += _hold(context, reader, partition, held, session, effort, is_gathering)
+                    resent_below = 0 if was_awaited else partition.flow.seen
+                    ranges = _hold(context, reader, partition, held, session, effort, is_gathering)
+                    ranges = keep_in_order(
+                        context.cache, reader, partition.flow, session, held.ranges, ranges, resent_below
+                    )
+                    kept += [messages.holding(partition, ranges)] if ranges else []
                 except DamagedRowError:
                     if is_gathering:
                         raise
@@ -89,9 +100,9 @@ def _hold(
     session: Session,
     effort: Effort,
     is_gathering: bool,
-) -> Iterator[bus_pb2.Holding]:
+) -> list[Range]:
     before = None if session.earlier is None else session.earlier.holder
-    kept = take_up(
+    return take_up(
         reader,
         partition.flow,
         session.holder,
@@ -103,5 +114,3 @@ def _hold(
         effort=effort,
         is_gathering=is_gathering,
     )
-    if kept:
-        yield messages.holding(partition, kept)

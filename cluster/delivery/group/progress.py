@@ -11,8 +11,9 @@ from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.flow_events import Trimmed
+from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
-from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import backoff_ms
 from holdfast.cluster.state.group_view import stored
@@ -51,6 +52,23 @@ class Progress:
         if not partition.flow.idle:
             self._state.partitions.stir(partition)
         self._state.rebalance_due |= partition.key in self._state.rebalance.draining and not partition.held
+
+    def keep_until_stored(self, partition: GroupPartition, holder: Holder | None) -> None:
+        """Keep the queues that an ack has just freed from other holders, until that ack is durable."""
+        unstored = partition.flow.unstored
+        if not unstored.freed:
+            return
+        freed = unstored.add(holder)
+
+        def stored(_: Receipt) -> None:
+            unstored.remove(freed)
+            if unstored.is_awaited:
+                unstored.is_awaited = False
+                self._notifications.wake(partition)
+
+        receipt = Receipt(stored)
+        self._settling.follow(partition.key, receipt)
+        receipt.end()
 
     def charge(
         self,

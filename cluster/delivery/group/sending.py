@@ -18,6 +18,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Cold, Exhausted, FlowEvent, PauseChanged, Trimmed
 from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
@@ -106,7 +107,10 @@ class Sending:
         flows = [
             partition.flow
             for key, partition in state.partitions.busy.items()
-            if key not in draining and key not in moving and (not owned or partition.owner == session.member)
+            if key not in draining
+            and key not in moving
+            and (not owned or partition.owner == session.member)
+            and not partition.flow.unstored.blocks(WHOLE, holder)
         ]
         if session.hello.reads_less_than(state.definition):
             return [flow for flow in flows if session.hello.reads(flow.topic)]
@@ -164,6 +168,10 @@ class Sending:
         if fetched is not None:
             if fetched.records:
                 self.turns.found(session)
+        elif any(flow.unstored.is_awaited for flow in self.busy_flows):
+            # The member is idle until an ack is durable, unless the holder of that ack goes on first.
+            self._settling.end_spacing()
+            self.turns.pass_on(session)
         elif (
             self.aside is not None
             or holder.alone

@@ -104,7 +104,7 @@ class Acks:
             Tally(),
             state.generation,
             now,
-            self._progress.lease_ended,
+            self._progress,
             state.fence_of,
             state.context.level,
         )
@@ -117,6 +117,8 @@ class Tally:
     acked: int = 0
     released: int = 0
     failed: list[Place] = field(default_factory=list)
+    #: An ack was refused behind an unsettled record of its ordered partition.
+    has_late_follower: bool = False
 
 
 class SettleHandler(NamedTuple):
@@ -125,7 +127,6 @@ class SettleHandler(NamedTuple):
     Attributes:
         tally: the records acked and released so far.
         generation: the group's generation, for the metadata of a FencedError.
-        moved: called with each partition in which a lease ended.
         fence: returns the fence that a SettleOp must name for a partition.
         level: returns the feature level of the log.
     """
@@ -137,7 +138,7 @@ class SettleHandler(NamedTuple):
     tally: Tally
     generation: int
     now: float
-    moved: Callable[[GroupPartition], None]
+    progress: Progress
     fence: Callable[[GroupPartition], int]
     level: Callable[[], int]
 
@@ -156,11 +157,8 @@ class SettleHandler(NamedTuple):
         session.unsettled += 1
         # Remember the slots: by the time of the answer the partitions may have others, or be gone.
         numbers = {ack.slot for ack in acks} | {nack.slot for nack in nacks}
-        slots = {
-            partition.key: partition.slot
-            for partition in map(self.partitions.at, numbers)
-            if partition is not None
-        }
+        named = [partition for partition in map(self.partitions.at, numbers) if partition is not None]
+        slots = {partition.key: partition.slot for partition in named}
 
         def answer(receipt: Receipt) -> None:
             session.unsettled -= 1
@@ -170,6 +168,8 @@ class SettleHandler(NamedTuple):
                 session.confirm(message.number)
             elif message.number or refusals:
                 session.tell(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
+            # The earlier record may be handled again, so the member has to forget this late ack.
+            session.assignment_due |= self.tally.has_late_follower
 
         receipt = Receipt(answer)
         try:
@@ -180,6 +180,8 @@ class SettleHandler(NamedTuple):
             for extension in extensions:
                 refusals += self._extend(extension)
         finally:
+            for partition in named:
+                self.progress.keep_until_stored(partition, session.holder)
             receipt.end()
 
     def _ack(self, ack: bus_pb2.OffsetRuns, receipt: Receipt, *, may_wait: bool) -> Iterable[bus_pb2.Refusal]:
@@ -207,7 +209,9 @@ class SettleHandler(NamedTuple):
         else:
             self.settling.follow(flow.key, receipt)  # The original of a repeated ack may not be durable yet.
         # A lease ends even if its ack settles nothing, as after a seek.
-        self.moved(partition)
+        self.progress.lease_ended(partition)
+        if self.definition.ordering == Ordering.PARTITION:
+            self.tally.has_late_follower |= any(each.last > flow.window.floor for each in outcome.refused)
         return [_refusal(ack.slot, ack.lease, refused) for refused in outcome.refused]
 
     def _nack(self, nack: bus_pb2.Nack, receipt: Receipt) -> Iterable[bus_pb2.Refusal]:
@@ -225,7 +229,7 @@ class SettleHandler(NamedTuple):
             never = "records of an at-most-once group are settled before they are delivered"
             return _all(nack.slot, nack.lease, here, FailedPreconditionError(never))
         nacked = partition.flow.nack(self.session.holder, nack.lease, nack.offset, kind)
-        self.moved(partition)  # Even a refused nack may have voided later leases.
+        self.progress.lease_ended(partition)  # Even a refused nack may have voided later leases.
         if nacked.refused is not None:
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
         if nacked.charge is not None:

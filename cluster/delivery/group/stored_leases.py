@@ -78,7 +78,7 @@ def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: f
     hello = Hello(group=state.name, member=seat.member, name=seat.name, holding=tuple(holding), by_calls=True)
     session = Session(lease.session, hello, now, lambda: None)
     holder = session.holder
-    lease_recovery.resume(state.context, state.partitions, session, is_gathering=True)
+    lease_recovery.resume(state.context, state.partitions, session, is_gathering=True, was_awaited=True)
     kept = [
         until
         for key, flow in flows.items()

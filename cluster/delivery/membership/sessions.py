@@ -36,6 +36,9 @@ class Session:
         unsettled: the number of the member's Settles that are not answered yet.
         welcomed: the Welcome has been queued.
         assignment_due: the member's partitions have changed since its last Assignment.
+        forgets_late_acks: the next Assignment is sent twice. If a record comes again whose ack was too late,
+            a member acks it without a call. An Assignment that follows no Welcome makes it forget such acks.
+        has_lost_run: the leases of several records of one key have timed out together.
         earlier: the member's previous stream, until it is decided which of its leases carry over.
         committed: the committed offsets that the member has yet to be sent.
         standing: the paused partitions and their reasons, as last sent to the member.
@@ -70,7 +73,7 @@ class Session:
         self.leaving = False
         self.welcomed = False
         self.unsettled = 0
-        self.assignment_due = False
+        self.assignment_due = self.forgets_late_acks = self.has_lost_run = False
         self.earlier: Session | None = None
         self.committed: dict[PartitionKey, int] = {}
         self.standing: dict[PartitionKey, Pause] = {}

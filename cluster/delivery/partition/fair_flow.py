@@ -55,6 +55,8 @@ class FairFlow(KeyedFlow):
         self._failed: Counter[int] | None = None
         #: The cached result of ``_queues_ahead``; None: it has to be computed again.
         self._ahead: dict[int, int] | None = None
+        #: The ready queues that the current pick has left to another holder; see ``UnstoredAcks``.
+        self._blocked: list[int] = []
         super().__init__(key, topic, definition)
         self.leases = TenantLeases(limits)
         self.key_queues = CountedKeyQueues()
@@ -158,9 +160,9 @@ class FairFlow(KeyedFlow):
                 tenant = self.tenants.next()
                 if tenant is None:
                     break
-                found = self._again_of(tenant, find, stamp_us)
+                found = self._again_of(tenant, holder, find, stamp_us)
                 if found is None:
-                    found, passed = self._fresh_of(tenant, find, looks - looked)
+                    found, passed = self._fresh_of(tenant, holder, find, looks - looked)
                     looked += passed
                     if found is None:
                         continue
@@ -173,6 +175,9 @@ class FairFlow(KeyedFlow):
         except (DamagedRowError, NotLoadedError):
             if not picked:
                 raise
+        finally:
+            self.key_queues.ready.extend(self._blocked)
+            self._blocked.clear()
         return picked, used, looked
 
     def _sort(self, find: Find) -> None:
@@ -213,13 +218,15 @@ class FairFlow(KeyedFlow):
             others = (it.tenants.known.get(tenant.number) for it in rivals if isinstance(it, FairFlow))
             if any(it and it.in_turn for it in others) and self.limits.holds_retries(tenant.number):
                 continue
-            if (found := self._again_of(tenant, find, stamp_us, is_retry=True)) is not None:
+            if (found := self._again_of(tenant, holder, find, stamp_us, is_retry=True)) is not None:
                 self.leases.add_of(tenant.number, holder, found[0], lease, found[2])
                 self.limits.spend_on_retry(tenant.number)
                 return found[:2]
         return None
 
-    def _again_of(self, tenant: Tenant, find: Find, stamp_us: int, *, is_retry: bool = False) -> _Next | None:
+    def _again_of(
+        self, tenant: Tenant, holder: Holder, find: Find, stamp_us: int, *, is_retry: bool = False
+    ) -> _Next | None:
         """Take a tenant's next released or due record, or else the head of one of its ready key queues."""
         while tenant.again:
             offset = tenant.again[0]
@@ -253,12 +260,16 @@ class FairFlow(KeyedFlow):
                 while self.key_queues.ready:
                     tenant.queue_ids.append(self.key_queues.ready.popleft())
                 continue
+            if self.unstored.blocks(queue_id, holder):
+                self._blocked.append(queue_id)
+                del tenant.queue_ids[0]
+                continue
             columns = find(queue[0])
             del tenant.queue_ids[0]
             return self.key_queues.take(queue_id), columns, queue_id
         return None
 
-    def _fresh_of(self, tenant: Tenant, find: Find, looks: int) -> tuple[_Next | None, int]:
+    def _fresh_of(self, tenant: Tenant, holder: Holder, find: Find, looks: int) -> tuple[_Next | None, int]:
         """Take a tenant's next undelivered record; return it and how many records were passed over.
 
         None: the tenant has had its turn, unless ``looks`` is used up.
@@ -275,6 +286,10 @@ class FairFlow(KeyedFlow):
                 return None, passed
             columns = find(offset)
             queue_id = columns.tenants(self.fair_by).queue_id_at(offset) if self._by_key else 0
+            if queue_id not in self.key_queues.queues and self.unstored.blocks(queue_id, holder):
+                self._make_ready(queue_id, fresh.pop())
+                self._blocked.append(self.key_queues.ready.pop())
+                continue
             if queue_id and queue_id in self.key_queues.queues:
                 if self.key_queues.count >= MOST_DEFERRED:
                     self.tenants.wait_behind(queue_id)

@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, Refused, in_delivery_order, missing
 from holdfast.cluster.delivery.partition.outcomes import Charged, Nacked, Outcome, expired
+from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2
@@ -83,6 +84,7 @@ class Flow(FlowRows):
                 end = self.seen
             ended = self.leases.take(holder, lease, first, end) if first < end else []
             for it in ended:
+                self._note_freed(it)
                 self._settle_lease(it, settled, refused)
             if sum(it.end - it.first for it in ended) < end - first:
                 refused += self._refuse(self.window.open_ranges(first, end), end, lease, holder)
@@ -95,6 +97,7 @@ class Flow(FlowRows):
         settled: list[Range] = []
         refused: list[Refused] = []
         for it in self.leases.take(holder, 0, 0, below):
+            self._note_freed(it)
             self._settle_lease(it, settled, refused)
         self._advance()
         return Outcome(settled, refused)
@@ -136,6 +139,7 @@ class Flow(FlowRows):
         """Settle a record regardless of its holder; this leader may not know its lease."""
         self.settled_in_log([(offset, offset + 1)])
         self.seen = max(self.seen, self.window.top)
+        self.unstored.freed.append(WHOLE)  # The record's key may not have been read.
 
     # -- disconnects, reconnects --------------------------------------------
 
@@ -224,6 +228,12 @@ class Flow(FlowRows):
                 holder.alone = holder.alone or (row is not None and row.state == State.SUSPECT)
                 kept.append((offset, offset + 1))
         return sorted(kept)
+
+    def release(self, offsets: Iterable[int], holder: Holder) -> None:
+        """End the leases of ``holder`` on these records, which are delivered again without a charge."""
+        self._again(
+            [it for offset in sorted(offsets) for it in self.leases.take(holder, 0, offset, offset + 1)]
+        )
 
     # -- transactions -------------------------------------------------------
 
@@ -330,6 +340,11 @@ class Flow(FlowRows):
 
     def open_queue(self, queue_id: int) -> None:
         """Let a key queue go on after a record has left it; flows without key queues do nothing."""
+
+    def _note_freed(self, it: Lease) -> None:
+        """Note the queue that the ack of a lease frees; see ``UnstoredAcks``."""
+        if it.queue_id:
+            self.unstored.freed.append(it.queue_id)
 
     def _leave(self, offset: int, queue_id: int) -> None:
         """Remove a settled record from its key queue; flows without key queues do nothing."""

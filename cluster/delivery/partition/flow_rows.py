@@ -24,6 +24,7 @@ from holdfast.cluster.delivery.partition.leases import Holder, Leases
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.cluster.delivery.partition.unstored_acks import UnstoredAcks
 from holdfast.cluster.group_definition import Definition
 from holdfast.storage.retries import RetryRow, State
 
@@ -54,6 +55,7 @@ class FlowRows(ABC):
         self.durable = 0
         self.window = Settled()
         self.retrying = Retrying()
+        self.unstored = UnstoredAcks()
         #: The first offset that the flow has not read.
         self.cursor = 0
         #: The flow tracks no record from this offset on. The value is never below the cursor.

@@ -72,15 +72,20 @@ class KeyedFlow(Flow):
         picked: list[tuple[int, Columns]] = []
         used = 0
         columns: Columns | None = None
+        may_block, blocked = self.unstored.may_block(holder), list[int]()
         while len(picked) < most and used < room:
             offset = self.next_ready()
             if offset is None:
                 break
+            if may_block and not self.returned and self.unstored.blocks(key_queues.ready[0], holder):
+                blocked.append(key_queues.ready.popleft())
+                continue
             if columns is None or not columns.base <= offset < columns.end:
                 try:
                     columns = find(offset)
                 except (DamagedRowError, NotLoadedError):
                     if not picked:
+                        key_queues.ready.extendleft(reversed(blocked))
                         raise
                     break
             if self.returned:
@@ -92,6 +97,7 @@ class KeyedFlow(Flow):
             held[offset] = (holder, lease, queue_id)
             picked.append((offset, columns))
             used += columns.size_of(offset - columns.base)
+        key_queues.ready.extendleft(reversed(blocked))
         holder.in_flight += len(picked)
         return picked, used
 
@@ -158,12 +164,14 @@ class KeyedFlow(Flow):
         base, seen, offset = columns.base, self.seen, self.cursor
         picked: list[int] = []
         used = 0
+        may_block, blocks = self.unstored.may_block(holder), self.unstored.blocks
         if offset >= seen:
             # Fast path: usually all records are new and have distinct, free keys.
             part = slice(offset - base, min(stop, offset + most) - base)
             wanted, size = queue_ids[part], sum(sizes[part])
             taken = dict.fromkeys(wanted)
-            if len(taken) == len(wanted) and size < room and queues.keys().isdisjoint(taken):
+            are_free = len(taken) == len(wanted) and size < room and queues.keys().isdisjoint(taken)
+            if are_free and not (may_block and self.unstored.names_any(taken)):
                 taken.pop(0, None)
                 queues.update(taken)
                 picked, used = list(range(offset, offset + len(wanted))), size
@@ -179,6 +187,10 @@ class KeyedFlow(Flow):
                     defer(queue_id, offset)
                     offset += 1
                     continue
+                if may_block and blocks(queue_id, holder):
+                    self._make_ready(queue_id, offset)
+                    offset += 1
+                    continue
                 queues[queue_id] = None
             held[offset] = (holder, lease, queue_id)
             picked.append(offset)
@@ -188,6 +200,12 @@ class KeyedFlow(Flow):
         self.seen = max(seen, offset)
         holder.in_flight += len(picked)
         return picked, used
+
+    def _make_ready(self, queue_id: int, offset: int) -> None:
+        """Queue a record whose key is free, but not for the member that is being served."""
+        self.key_queues.hold(queue_id)
+        self.key_queues.defer(queue_id, offset)
+        self.key_queues.ready.append(queue_id)
 
     def _known(self, offset: int, queue_id: int) -> bool:
         """Tell whether the record at the cursor is settled, leased or failed; queue it if it must wait."""
@@ -216,7 +234,7 @@ class KeyedFlow(Flow):
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
         """Settle records as ``Flow.settle`` does, but without an object per record in the common case."""
         held, queues = self.leases.held, self.key_queues.queues
-        shared = self.key_queues.shared
+        shared, freed = self.key_queues.shared, self.unstored.freed
         plain = not (self._ghosts or self._claimed or self._extended or self._releases)
         floor, retrying = self.window.floor, len(self.retrying) > 0
         done: list[int] = []
@@ -239,6 +257,7 @@ class KeyedFlow(Flow):
                 if retrying and offset in self.retrying:
                     self.retrying.drop(offset)
                 if queue_id:
+                    freed.append(queue_id)
                     if queues[queue_id] is None and queue_id not in shared:
                         del queues[queue_id]
                     else:
@@ -272,6 +291,11 @@ class KeyedFlow(Flow):
         firsts = {it.queue_id: it for it in reversed(own)}
         begun = (it for it in own if not it.queue_id or firsts[it.queue_id] is it)
         return [it for it in begun if it.holder is holder and not self._is_ghost(it)]
+
+    def has_run(self, holder: Holder) -> bool:
+        """Tell whether ``holder`` has several records of one key."""
+        queue_ids = [it.queue_id for it in self.leases.of(holder) if it.queue_id]
+        return len(set(queue_ids)) < len(queue_ids)
 
     def _goes_round(self, it: Lease) -> bool:
         # Do not count a release that an earlier record of the same key has caused by failing.
@@ -348,8 +372,8 @@ class KeyedFlow(Flow):
     def _may_hold(self, lease: Lease) -> bool:
         queue_id = lease.queue_id
         queues = self.key_queues.queues
-        # Two claims may share a key: an earlier leader sent the second record after an ack of the first
-        # that never reached the log.
+        # Two claims may share a key: an earlier leader sent the member a run, or sent it the second record
+        # after an ack of the first that never reached the log.
         if queue_id in queues and (queue_id not in self._claimed or queues[queue_id] is not None):
             return False
         if queue_id:

@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RunLeases
 from holdfast.cluster.delivery.partition.outcomes import Nacked, Run, Single
+from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.cluster.group_definition import Definition
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2
@@ -112,9 +113,17 @@ class OrderedFlow(Flow):
 
         They would be handled out of order. The previous leader may have thought that record due, by a clock
         that was ahead of this one's. Records behind an undecided transaction are left out too: if it fails,
-        the member no longer has its records, and would not know to drop the later ones.
+        the member no longer has its records, and would not know to drop the later ones. The same holds
+        behind a record that the member does not claim, even if its previous stream had both.
         """
         stop = min((it.first for to in self._transactions for it in self.leases.of(to)), default=_LAST)
+        ranges = list(ranges)
+        if before is not None:
+            unclaimed = self.window.floor
+            for first, end in ranges:
+                if first <= unclaimed < end:
+                    unclaimed = self.window.next_open(end)
+            stop = min(stop, unclaimed)
         ranges = [(first, min(end, stop)) for first, end in ranges if first < stop]
         new = {offset: queue_id for offset, queue_id in new.items() if offset < stop}
         self._held_below = self.cursor
@@ -174,6 +183,9 @@ class OrderedFlow(Flow):
         if row is None or row.parked or row.charged:
             return parks
         return row.due_us if parks is None else min(row.due_us, parks)
+
+    def _note_freed(self, it: Lease) -> None:
+        self.unstored.freed[:] = [WHOLE]
 
     def _again(self, ended: list[Lease]) -> None:
         first = min((it.first for it in ended if not self._is_ghost(it)), default=None)

@@ -189,7 +189,9 @@ def test_what_becomes_free_wakes_others_when_who_frees_it_takes_nothing(why: str
     woken: list[str] = []
     b.session.notify = lambda: woken.append("b")
     a.ack(A)
-    assert woken, "the next record of the key is for b to take, now"
+    assert woken, "the next record of the key is for b to take, once the ack is durable"
+    world.advance(0.005, running=False)
+    world.step()
     assert b.pump()
     assert C in b.seen
 
@@ -209,6 +211,11 @@ def test_what_becomes_free_wakes_others_when_it_is_more_than_one_member_takes() 
     a.ack(A, B)
     assert woken, "a has one credit"
     assert a.pump()
+    assert not b.pump(), "the ack is not durable"
+    woken.clear()
+    world.advance(0.005, running=False)
+    world.step()
+    assert woken
     assert b.pump()
     assert (a.seen, b.seen) == ([A, B, C], [("t", 0, 3)])
 

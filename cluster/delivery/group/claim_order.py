@@ -1,0 +1,84 @@
+"""Keeps the claims of a returning member from overtaking earlier records of their key or partition.
+
+A *follower* is a claimed record behind another claimed record of its key or partition. If the earlier record
+is handled again, the follower has to be handled again too. So the member may neither keep it, nor acknowledge
+it without a call when it comes again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+
+from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.offset_ranges import Range, count, ranges_from
+from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
+from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
+from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
+from holdfast.storage import partitions
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader
+
+#: The keys of at most this many claims of a partition are read. Further claims count as followers.
+_MOST_CLAIMS = 20_000
+
+
+def keep_in_order(
+    cache: BatchCache,
+    reader: Reader,
+    flow: Flow,
+    session: Session,
+    claimed: Sequence[Range],
+    kept: list[Range],
+    resent_below: int,
+) -> list[Range]:
+    """Release the followers that a member must handle again, and return the claims that it keeps.
+
+    Args:
+        claimed: the member's claims, ascending.
+        kept: the claims that the flow has leased to the member.
+        resent_below: other members may have been sent the records below this offset meanwhile.
+    """
+    state = partitions.read_state(reader, *flow.key)
+    if state is None or not isinstance(flow, (KeyedFlow, OrderedFlow)):
+        return kept
+    clipped = ((max(first, state.start_offset), min(end, state.next_offset)) for first, end in claimed)
+    claimed = [(first, end) for first, end in clipped if first < end]
+    unsettled = count(each for first, end in claimed for each in flow.window.open_ranges(first, end))
+    if count(claimed) < 2 or (unsettled <= count(kept) and resent_below <= claimed[0][0]):
+        return kept
+    holder, earlier = session.holder, session.earlier
+    has_stayed_owner = isinstance(flow, OrderedFlow) and not resent_below
+    if has_stayed_owner and not kept:
+        return kept  # The member itself is sent all these records again, in order.
+    # Another member can have settled a claim only if it was given the partition, or the start of a run.
+    has_settled_itself = has_stayed_owner or (earlier is not None and not earlier.has_lost_run)
+    # This maps each queue with a claim to whether its next claim may be kept.
+    is_whole: dict[int, bool] = {}
+    still_kept: list[int] = []
+    offsets = (offset for first, end in claimed for offset in range(first, end))
+    for offset in islice(offsets, _MOST_CLAIMS):
+        if offset in flow.window and has_settled_itself:
+            continue
+        queue_id = _queue_of(cache, reader, flow, offset) if isinstance(flow, KeyedFlow) else WHOLE
+        is_kept = flow.is_with(holder, offset) and is_whole.get(queue_id, True)
+        is_lost = not is_kept and offset not in flow.window
+        if is_kept:
+            still_kept.append(offset)
+        session.forgets_late_acks |= is_lost and queue_id in is_whole
+        if queue_id:
+            is_whole[queue_id] = is_whole.get(queue_id, True) and not is_lost and offset >= resent_below
+    session.forgets_late_acks |= count(claimed) > _MOST_CLAIMS
+    flow.release({offset for first, end in kept for offset in range(first, end)} - set(still_kept), holder)
+    return ranges_from(still_kept)
+
+
+def _queue_of(cache: BatchCache, reader: Reader, flow: Flow, offset: int) -> int:
+    try:
+        columns = cache.at(reader, *flow.key, offset)
+    except (NotLoadedError, DamagedRowError):
+        return WHOLE  # The records whose keys cannot be read now may all have one key.
+    return columns.queue_ids[offset - columns.base]
