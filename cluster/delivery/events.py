@@ -119,12 +119,22 @@ class RecordsSkipped:
 class RecordsCharged:
     """Reports that failed attempts or parks of a defined group's records became durable.
 
-    ``cause`` is one of nack, expired, lost, rejected, parked.
+    ``cause`` is one of nack, rejected, parked.
     """
 
     group: str
     cause: str
     records: int
+
+
+@dataclass(frozen=True, slots=True)
+class RecordsReturned:
+    """Reports records that came back to their group. All but ``dying`` of them are delivered again."""
+
+    group: str
+    cause: str  # This is a ``redeliveries.Cause``.
+    records: int
+    dying: int = 0
 
 
 @dataclass(frozen=True, slots=True)

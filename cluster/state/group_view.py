@@ -37,6 +37,7 @@ def group_message(
         # A group that has only committed offsets was also created by a subscription.
         implicit=about.implicit or not about.HasField("definition"),
         created_at_us=about.created_at_us,
+        redeliveries=about.redeliveries,
     )
     if about.HasField("definition"):
         found.definition.CopyFrom(about.definition)

@@ -12,12 +12,16 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
 from holdfast.cluster.state.missed import note_move
-from holdfast.common.feature_levels import REDRIVES, RESTARTS
+from holdfast.cluster.state.tallies import store_redeliveries
+from holdfast.common.feature_levels import REDELIVERIES, REDRIVES, RESTARTS
+from holdfast.common.redeliveries import Cause
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
 from holdfast.storage.groups import CommittedOffset
 from holdfast.storage.port import Writer
 from holdfast.v1 import groups_pb2, log_pb2
+
+_NO_END = 1 << 63
 
 
 class _Goal(NamedTuple):
@@ -32,7 +36,8 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
 
     One step handles up to ``step_rows`` partitions and rows per table. The result lists the finished
     partitions in ``group.partitions``. If it says ``more``, repeat the seek for the others. A partly
-    cleared partition is already fenced, but keeps its old position.
+    cleared partition is already fenced, but keeps its old position. The result's ``redeliveries`` are those
+    of this step.
 
     Raises:
         HoldfastError: the operation was refused, and nothing was written.
@@ -48,12 +53,15 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
     generation = max(row.generation + 1, context.index)
     left = step
     done: list[_Goal] = []
+    again = groups_pb2.Redeliveries(cause=Cause.SEEK)
     for goal in now:
+        settled = _settled_from(w, name, goal) if context.level >= REDELIVERIES.level else 0
         deleted = clear_flow(w, name, goal.topic_id, goal.partition, left)
         if deleted >= left:
             _fence(w, name, goal, generation)
             break
         left -= deleted
+        again.count += settled
         _fence(w, name, goal, generation, settled_above=0, retrying=0, settled_at_us=context.time_us)
         note_restart(context, name, CommittedOffset(goal.topic_id, goal.partition, goal.offset))
         done.append(goal)
@@ -64,6 +72,9 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
     result = log_pb2.OpResult(
         group=group_message(w, name, members=False, partitions=False), more=len(done) < len(goals)
     )
+    del result.group.redeliveries[:]
+    result.group.redeliveries.extend([again] if again.count else [])
+    store_redeliveries(context, name, result.group.redeliveries)
     for goal in done:
         result.group.partitions.append(
             groups_pb2.GroupPartition(
@@ -85,6 +96,14 @@ def _goals(context: EntryContext, op: log_pb2.SeekGroupOp) -> list[_Goal]:
         _Goal(topic.name, topic.id, wanted.partition, check_position(context, topic, wanted))
         for topic, wanted in zip(check_places(context, op.flows, "flows"), op.flows, strict=True)
     ]
+
+
+def _settled_from(w: Writer, group: str, goal: _Goal) -> int:
+    """Count the offsets from a seek's target on that the group has settled."""
+    floor = groups.committed(w, group, goal.topic_id, goal.partition) or 0
+    first = max(floor, goal.offset)
+    chunks = acks.scan(w, flow_keys.flow_key(group, goal.topic_id, goal.partition), first // bits.CHUNK_BITS)
+    return first - goal.offset + sum(bits.count_between(*chunk, first, _NO_END) for chunk in chunks)
 
 
 def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) -> None:

@@ -21,7 +21,7 @@ from holdfast.cluster.state.group_view import definition_of, unknown_group
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.retry_rules import LET_GO, check_cause, next_row
-from holdfast.cluster.state.tallies import count_tallies, store_tallies
+from holdfast.cluster.state.tallies import count_tallies, store_redeliveries, store_tallies
 from holdfast.common.feature_levels import OPERATOR_ACTIONS
 from holdfast.errors import (
     AlreadySettledError,
@@ -79,6 +79,7 @@ def settle(
             for retry in result.settle.flows[-1].retries:
                 retry.settled = edit.is_settled(retry.offset)
     store_tallies(context, op, counts)
+    store_redeliveries(context, op.group, op.redeliveries)
     if op.by_operator:
         context.groups_changed.add(op.group)
     return result

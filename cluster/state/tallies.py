@@ -1,4 +1,4 @@
-"""Counts why records were settled, in the operation that settles them.
+"""Counts why records were settled, in the operation that settles them, and why records are delivered again.
 
 A leader repeats an operation whose outcome is unknown. So an operation names the records to count, and only
 those count that were not settled before.
@@ -7,6 +7,7 @@ those count that were not settled before.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -14,7 +15,9 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.cluster.state.group_view import stored
 from holdfast.storage import bits, groups
-from holdfast.v1 import log_pb2
+from holdfast.v1 import groups_pb2, log_pb2
+
+_MAX_COUNT = (1 << 64) - 1
 
 
 def count_tallies(edit: FlowEdit, wanted: log_pb2.FlowSettle, counts: Counter[int]) -> None:
@@ -39,3 +42,16 @@ def store_tallies(context: EntryContext, op: log_pb2.SettleOp, counts: Counter[i
         about.filter_errors.last_error = op.filter_failure.last_error
         about.filter_errors.last_error_at_us = context.time_us
     groups.write(context.w, op.group, replace(row, definition=about.SerializeToString(deterministic=True)))
+
+
+def store_redeliveries(context: EntryContext, group: str, counts: Sequence[groups_pb2.Redeliveries]) -> None:
+    """Add counts of redeliveries to a group's row."""
+    row = groups.read(context.w, group) if counts else None
+    if row is None:
+        return
+    about = stored(row)
+    for each in counts:
+        known = next((it for it in about.redeliveries if it.cause == each.cause), None)
+        total = about.redeliveries.add(cause=each.cause) if known is None else known
+        total.count, total.last_at_us = min(total.count + each.count, _MAX_COUNT), context.time_us
+    groups.write(context.w, group, replace(row, definition=about.SerializeToString(deterministic=True)))

@@ -104,3 +104,4 @@ WIDE_LIMITS = Feature(6, "wide limits of keys and producers need")
 
 BLAME = Feature(7, "charging a crash only to a record that ran alone needs")
 STORED_LEASES = Feature(7, "storing the leases of Receive needs")
+REDELIVERIES = Feature(7, "stored counts of redeliveries need")

@@ -512,7 +512,7 @@ class GroupFloor(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -532,6 +532,7 @@ class GroupRow(_message.Message):
     HANDLED_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     MISSED_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -544,7 +545,8 @@ class GroupRow(_message.Message):
     handled: int
     dead: int
     missed_records: _groups_pb2.MissedRecords
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ...) -> None: ...
+    redeliveries: _containers.RepeatedCompositeFieldContainer[_groups_pb2.Redeliveries]
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit")
@@ -649,20 +651,22 @@ class FlowStart(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class SettleOp(_message.Message):
-    __slots__ = ("group", "flows", "dead", "erased_at", "filter_failure", "by_operator")
+    __slots__ = ("group", "flows", "dead", "erased_at", "filter_failure", "redeliveries", "by_operator")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     FLOWS_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     ERASED_AT_FIELD_NUMBER: _ClassVar[int]
     FILTER_FAILURE_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
     BY_OPERATOR_FIELD_NUMBER: _ClassVar[int]
     group: str
     flows: _containers.RepeatedCompositeFieldContainer[FlowSettle]
     dead: _containers.RepeatedCompositeFieldContainer[AppendOp]
     erased_at: int
     filter_failure: FilterFailure
+    redeliveries: _containers.RepeatedCompositeFieldContainer[_groups_pb2.Redeliveries]
     by_operator: bool
-    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ..., by_operator: bool = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., by_operator: bool = ...) -> None: ...
 
 class FlowSettle(_message.Message):
     __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies", "lost_below")

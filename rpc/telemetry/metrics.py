@@ -14,6 +14,7 @@ from holdfast.cluster.erasure.events import RecordsErased
 from holdfast.cluster.routing.events import RouteStepped
 from holdfast.cluster.state import events as state
 from holdfast.cluster.timers import events as timers
+from holdfast.common.redeliveries import Cause
 from holdfast.rpc.node import events as rpc
 from holdfast.rpc.telemetry.prometheus import Histogram, Instruments
 
@@ -41,10 +42,15 @@ _COUNT_BUCKETS = [1.0, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000]
 #: Instruments of what a record may be charged with.
 _CAUSES = {
     "nack": "nacks",
-    "expired": "expired",
-    "lost": "lost",
     "rejected": "rejected",
     "parked": "parked",
+}
+#: Instruments of the causes for which the leader takes records back.
+_TAKEN_BACK: dict[str, str] = {
+    Cause.DEATH: "lost",
+    Cause.RECONNECTION: "lost",
+    Cause.SILENCE: "expired",
+    Cause.MAX_LEASE: "expired",
 }
 
 #: Events that are only counted, in ``holdfast.state.changes``, under these values of the label ``kind``.
@@ -282,7 +288,7 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
             ("acks", "Records that members acknowledged, by group"),
             ("released", "Records that members returned without an attempt, by group"),
             ("nacks", "Failed attempts that members reported, by group"),
-            ("expired", "Records whose ack timeout expired, by group"),
+            ("expired", "Records whose ack timeout or max_lease expired, by group"),
             ("lost", "Records that were taken back because their member died or disconnected, by group"),
             ("rejected", "Records that members rejected permanently, by group"),
             ("parked", "Records that were parked, by group"),
@@ -291,6 +297,17 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
     dead = meter.create_counter(
         "holdfast.dead_letters", "{record}", "Records that became dead letters, by group"
     )
+
+    again = meter.create_counter(
+        "holdfast.redeliveries",
+        "{record}",
+        f"Records that a group has to deliver again, by group and cause: {', '.join(Cause)}",
+    )
+
+    def on_returned(event: delivery.RecordsReturned) -> None:
+        again.add(event.records - event.dying, {"group": event.group, "cause": event.cause})
+        if event.cause in _TAKEN_BACK:
+            settle[_TAKEN_BACK[event.cause]].add(event.records, {"group": event.group})
 
     def on_delivered(event: delivery.RecordsDelivered) -> None:
         labels = {"group": event.group, "topic": event.topic}
@@ -313,6 +330,7 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
         delivery.RecordsDelivered: on_delivered,
         delivery.OffsetsCommitted: lambda e: acked.record(e.seconds, {"group": e.group}),
         delivery.RecordsHeard: on_heard,
+        delivery.RecordsReturned: on_returned,
         delivery.RecordsCharged: lambda e: settle[_CAUSES[e.cause]].add(e.records, {"group": e.group}),
         delivery.RecordsDied: lambda e: dead.add(e.records, {"group": e.group}),
     }

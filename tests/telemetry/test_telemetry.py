@@ -126,18 +126,22 @@ def test_what_becomes_of_records_is_counted_per_group() -> None:
     try:
         made.sink(delivery.RecordsHeard("billing", 5, 2))
         made.sink(delivery.RecordsHeard("billing", 1))
-        for number, cause in enumerate(("nack", "expired", "lost", "rejected", "parked"), 10):
+        for number, cause in ((10, "nack"), (13, "rejected"), (14, "parked")):
             made.sink(delivery.RecordsCharged("billing", cause, number))
+        made.sink(delivery.RecordsReturned("billing", "silence", 11))
+        made.sink(delivery.RecordsReturned("billing", "death", 12, dying=1))
         made.sink(delivery.RecordsDied("billing", 3))
         made.sink(delivery.GroupRebalanced("billing", 7, 2, 8, 4, 1))
         made.sink(delivery.GroupDiverged("billing", "STALE_GROUP"))
         text = scrape(made)
     finally:
         made.close()
+    again = [line for line in text.splitlines() if line.startswith("holdfast_redeliveries_total")]
+    assert sorted(('cause="death"' in line, float(line.split()[-1])) for line in again) == [(0, 11), (1, 11)]
     values = {
         line.partition("{")[0]: float(line.rpartition(" ")[2])
         for line in text.splitlines()
-        if 'group="billing"' in line and "_created" not in line
+        if 'group="billing"' in line and "_created" not in line and line not in again
     }
     assert values == {
         "holdfast_settle_acks_total": 6.0,

@@ -7,10 +7,12 @@ from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.log.offset_ranges import count
 from holdfast.cluster.delivery.membership.join_queue import JoinQueue
 from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
+from holdfast.common.redeliveries import Cause
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
 from holdfast.storage.damage import DamagedRowError
 
@@ -69,7 +71,7 @@ class Admission:
                 self._sending.remove(earlier)
                 earlier.end(_replaced(session))
             if earlier.earlier is not None:
-                self.take_back(earlier.earlier, now)
+                self.take_back(earlier.earlier, now, Cause.RECONNECTION)
                 earlier.earlier = None
             session.earlier = earlier
         state.rebalance_due = True
@@ -122,7 +124,11 @@ class Admission:
             if lease_recovery.died(session, earlier):
                 self.lose(earlier, now)
             else:
-                self.take_back(earlier, now)
+                self.take_back(earlier, now, Cause.RECONNECTION)
+        elif state.members.seats[session.member].away_since <= self._since:
+            claimed = sum(count(held.ranges) for held in session.hello.holding)
+            again = max(session.hello.unsettled, claimed) - session.holder.in_flight
+            self._progress.count_returned(Cause.LEADER_CHANGE, again, now)
         with state.context.read() as reader:
             missed = self._progress.warn_of_missed(reader)
         session.welcomed = session.assignment_due = True
@@ -173,7 +179,7 @@ class Admission:
             # Without a connection the member cannot release its partitions, so no handover waits for it.
             state.keep(session, keeps=False)
         if current and not kept:
-            self.take_back(session, now)
+            self.take_back(session, now, Cause.HANDOVER if orderly else Cause.DEATH)
         if session.earlier is not None:
             self.lose(session.earlier, now)
             session.earlier = None
@@ -181,15 +187,14 @@ class Admission:
 
     def lose(self, session: Session, now: float) -> None:
         """Take back the records of a member that has died."""
-        if session.blameless:
-            self.take_back(session, now)
-        else:
-            self.take_back(session, now, blame.for_loss(self.state, session, _LOST))
+        blamed = blame.NOBODY if session.blameless else blame.for_loss(self.state, session, _LOST)
+        self.take_back(session, now, Cause.DEATH, blamed)
 
     def take_back(
         self,
         session: Session,
         now: float,
+        cause: Cause,
         blamed: blame.Blame = blame.NOBODY,
         *,
         keep: float | None = None,
@@ -201,6 +206,7 @@ class Admission:
             keep: leases that were extended beyond this time stay. With None, extensions are ignored.
             through: the highest lease number to end, or None for all leases.
         """
+        held, dying = session.holder.in_flight, 0
         for partition, below in blamed.lost_below:
             self._progress.note_loss(partition, below, now)
         charged = lease_recovery.give_up(
@@ -209,6 +215,8 @@ class Admission:
         for partition, each in charged:
             partition.failed(each.offset, session)
             self._progress.charge(partition, each, blamed.cause, now, blamed.error)
+            dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
+        self._progress.count_returned(cause, held - session.holder.in_flight, now, dying)
         if session.stored is not None:
             session.notify()  # Its receiver rewrites the stored lease.
         self.state.rebalance_due |= bool(self.state.rebalance.draining)
@@ -238,13 +246,13 @@ class Admission:
             if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
                 session.assignment_due = session.has_lost_run = True
             blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), is_silent=True)
-            self.take_back(session, now, blamed, keep=now)
+            self.take_back(session, now, Cause.SILENCE, blamed, keep=now)
         if longest:
             for session in list(state.members.sessions.values()):
                 through = session.holder.ages.over(now, longest / 1_000)
                 if through:
                     blamed = blame.for_overrun(state, session, _TOO_LONG.format(longest))
-                    self.take_back(session, now, blamed, through=through)
+                    self.take_back(session, now, Cause.MAX_LEASE, blamed, through=through)
 
     def next_time(self) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""

@@ -21,6 +21,7 @@ from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.seek import notes_first_position
+from holdfast.common.redeliveries import Cause
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, StorageFullError, from_reason
 from holdfast.v1 import errors_pb2, log_pb2
 
@@ -33,11 +34,9 @@ _STALE = ("STALE_GROUP", "FENCED", "UNKNOWN_GROUP", "UNKNOWN_TOPIC")
 #: After this many refused SettleOps in a row, despite reloads, the leader rebuilds its copy of the group.
 MOST_REFUSALS = 5
 
-#: Maps the cause of a failed attempt to its name in events.
+#: Maps each cause that a member can report to its name in events.
 _CAUSES: dict[log_pb2.RetryCause, str] = {
     log_pb2.RETRY_CAUSE_NACK: "nack",
-    log_pb2.RETRY_CAUSE_EXPIRED: "expired",
-    log_pb2.RETRY_CAUSE_LOST: "lost",
     log_pb2.RETRY_CAUSE_REJECT: "rejected",
     log_pb2.RETRY_CAUSE_PARK: "parked",
 }
@@ -144,6 +143,8 @@ class Answers:
         self._loading.want(index)
 
     def _settle_refused(self, error: HoldfastError, index: int, now: float) -> None:
+        if (it := self.settling.in_flight) is not None and not (it.portions or it.charges):
+            it.redeliveries.clear()  # The group was deleted, and its counts with it.
         self.settling.failed(now)
         # With "floor", the leader settled too far ahead, so its copy is wrong. Otherwise a table is full.
         if error.reason == "LIMIT_EXCEEDED" and "floor" not in error.metadata:
@@ -206,14 +207,16 @@ class Answers:
         self.refusals = 0
         self._dead_lettering.look_for_room(found=it.has_letters)
         self.state.context.tell(OffsetsCommitted(self.state.name, len(it.portions), now - it.began))
-        self._report(made)
+        self._report(made, now)
         if it.charges:
             self._notifications.wake()
 
-    def _report(self, charges: list[Charge]) -> None:
+    def _report(self, charges: list[Charge], now: float) -> None:
         causes = Counter(_CAUSES[charge.cause] for charge in charges if charge.cause in _CAUSES)
         for cause, records in causes.items():
             self.state.context.tell(RecordsCharged(self.state.name, cause, records))
+        failed = sum(charge.cause in _CAUSES and not (charge.dead or charge.by_filter) for charge in charges)
+        self._progress.count_returned(Cause.FAILURE, failed, now)
         dead = [charge for charge in charges if charge.dead]
         if dead:
             deaths = tuple([charge.death for charge in dead if charge.death is not None])
@@ -247,7 +250,7 @@ class Answers:
                 stays = partition.owner in state.members.seats
                 moved += stays
                 timed_out += stays and partition.leased
-                self._hand_over(partition, change.member, generation)
+                self._hand_over(partition, change.member, generation, now)
         if op.owners:
             event = GroupRebalanced(
                 state.name,
@@ -261,8 +264,9 @@ class Answers:
         state.rebalance_due = True
         self._admission.seat(opened=bool(op.open), now=now)
 
-    def _hand_over(self, partition: GroupPartition, member: str, generation: int) -> None:
+    def _hand_over(self, partition: GroupPartition, member: str, generation: int, now: float) -> None:
         """Give a partition to a member; the previous owner's records are redelivered, uncharged."""
+        self._progress.count_returned(Cause.HANDOVER, partition.leased_records, now)
         for holder in partition.holders():
             partition.flow.drop_member(holder)
         partition.flow.fence = generation

@@ -18,7 +18,7 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import suspects_of
-from holdfast.cluster.state.retry_rules import EXPIRED, LOST, SUSPECTED
+from holdfast.cluster.state.retry_rules import EXPIRED, LOST, SUSPECTED, is_last
 from holdfast.common.feature_levels import BLAME
 from holdfast.v1 import log_pb2
 
@@ -74,6 +74,12 @@ def ran_alone(state: GroupState, session: Session) -> bool:
     if not (holder.alone and session.hello.announces_suspects):
         return holder.alone  # A worker of an earlier release can run a suspect alone only within its group.
     return any(it.flow.is_extended(holder) for it in state.partitions)
+
+
+def is_fatal(state: GroupState, partition: GroupPartition, offset: int, cause: log_pb2.RetryCause) -> bool:
+    """Tell whether a blame makes a record a dead letter."""
+    row = partition.flow.retrying.get(offset)
+    return row is not None and is_last(cause, row.attempts + (cause != SUSPECTED), state.definition)
 
 
 def _begun(state: GroupState, session: Session) -> Suspects:

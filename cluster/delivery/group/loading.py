@@ -25,6 +25,7 @@ from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
 from holdfast.cluster.state.replay_view import find_replay
+from holdfast.common.redeliveries import Cause
 from holdfast.errors import (
     FencedError,
     HoldfastError,
@@ -281,6 +282,8 @@ class Loading:
                 opened.append(partition)
             elif partition.flow.fence != row.fence:
                 fenced.add(key)
+                cause = Cause.HANDOVER if row.restart == partition.flow.restart else Cause.SEEK
+                self._progress.count_returned(cause, partition.leased_records, now)
                 self._take_fenced(partition, row)
             else:
                 moved = row.floor > partition.flow.durable

@@ -50,6 +50,11 @@ class GroupPartition:
         return next(iter(self.flow.leases), None) is not None
 
     @property
+    def leased_records(self) -> int:
+        """Count the records that members hold, without those of their transactions."""
+        return sum(it.end - it.first for it in self.flow.leases if it.holder.lender is None)
+
+    @property
     def held(self) -> bool:
         """Tell whether a handover has to wait: for the owner's release, an unsent delivery or a lease."""
         return self.kept or self.owed > 0 or self.leased

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from heapq import heappop, heappush
 
-from holdfast.cluster.delivery.events import OffsetsTrimmed
+from holdfast.cluster.delivery.events import OffsetsTrimmed, RecordsReturned
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.state import GroupState
@@ -18,7 +18,9 @@ from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import backoff_ms
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.retry_rules import EXPIRED, LOST, NACK, SUSPECTED
+from holdfast.common.feature_levels import REDELIVERIES
 from holdfast.common.missed import recent_loss_in_words
+from holdfast.common.redeliveries import Cause
 from holdfast.errors import HoldfastError, LimitExceededError, StorageFullError
 from holdfast.storage import groups, partitions
 from holdfast.storage.damage import DamagedRowError
@@ -86,6 +88,13 @@ class Progress:
         if below > partition.flow.lost_below:
             partition.flow.lost_below = below
             self._settling.lost(partition.key, below, now)
+
+    def count_returned(self, cause: Cause, records: int, now: float, dying: int = 0) -> None:
+        """Count records that came back to the group. All but ``dying`` of them are delivered again."""
+        if records > 0:
+            self._state.context.tell(RecordsReturned(self._state.name, cause.value, records, dying))
+        if records > dying and self._state.context.level() >= REDELIVERIES.level:
+            self._settling.count_redeliveries(cause.value, records - dying, now)
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
         """Queue for dead-lettering the records that have no attempt left under the current definition."""

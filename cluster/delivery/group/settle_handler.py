@@ -20,6 +20,7 @@ from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Sema
 from holdfast.cluster.state.results import error_message
 from holdfast.cluster.state.retry_view import Place
 from holdfast.common.feature_levels import TRACEBACKS
+from holdfast.common.redeliveries import Cause
 from holdfast.errors import (
     FailedPreconditionError,
     FencedError,
@@ -68,13 +69,17 @@ class Acks:
         Raises:
             InvalidArgumentError: the message is malformed.
         """
-        handler = self.handler(session, now)
+        handler, held = self.handler(session, now), session.holder.in_flight
         try:
             handler.take(message)
         finally:
             if not message.may_wait or self._state.holds_up_producers:
                 self._settling.end_spacing()
             tally = handler.tally
+            if message.nacks:
+                # Charged records are counted when the log has decided whether they become dead letters.
+                others = held - session.holder.in_flight - tally.acked - tally.charged
+                self._progress.count_returned(Cause.FAILURE if tally.charged else Cause.HANDOVER, others, now)
             for place in tally.failed:
                 self._state.calls.note(now, failed=place)
             if tally.acked:
@@ -112,10 +117,11 @@ class Acks:
 
 @dataclass(slots=True)
 class Tally:
-    """Counts the records that one Settle acked or released, and lists those that failed."""
+    """Counts the records that one Settle acked, released or charged, and lists those that failed."""
 
     acked: int = 0
     released: int = 0
+    charged: int = 0
     failed: list[Place] = field(default_factory=list)
     #: An ack was refused behind an unsettled record of its ordered partition.
     has_late_follower: bool = False
@@ -248,6 +254,7 @@ class SettleHandler(NamedTuple):
             )
             if kind == bus_pb2.NACK_KIND_RETRY:
                 self.tally.failed.append((*partition.key, nack.offset))
+            self.tally.charged += 1
             partition.failed(nack.offset, self.session)
             self.settling.charge(charge, self.now)
         elif kind == bus_pb2.NACK_KIND_RELEASE:

@@ -52,6 +52,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         calls: the number of parallel calls if the member handles batches; otherwise 0.
         key_runs: the member may be sent several records of a key in one delivery.
         announces_suspects: the member extends the lease of a suspect when it begins that record alone.
+        unsettled: the number of records that the member had when its last stream broke.
         lets_go: a partition moves away only after the member has confirmed the hand-over.
         prefetch_bytes: the limit that ``Load`` applies, or 0 for no limit.
         welcomed: the member was in the group before its stream broke, and accepts changes made since.
@@ -76,6 +77,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     calls: int = 0
     key_runs: bool = False
     announces_suspects: bool = False
+    unsettled: int = 0
     credits: int = 0
     prefetch_bytes: int = 0
     holding: tuple[Held, ...] = ()
@@ -155,6 +157,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         concurrency=max(start.concurrency, 1),
         calls=min(start.calls, start.concurrency),
         key_runs=start.key_runs,
+        unsettled=start.unsettled,
         announces_suspects=start.announces_suspects,
         credits=start.credits,
         prefetch_bytes=start.prefetch_bytes,

@@ -13,6 +13,7 @@ operation may hold; the caller reports the outcome with exactly one of
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -42,6 +43,8 @@ FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 1.0
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
 _FETCH_PAUSE = 0.05
+#: Counts of redeliveries go with the next operation, or get their own after this many seconds.
+_COUNTS_DELAY = 0.5
 
 #: This error is stored with a record that is parked because it could not become a dead letter.
 GONE = "the dead-letter topic is gone"
@@ -73,6 +76,7 @@ class Settlement:
     charges: list[Charge]
     began: float  # The oldest change was queued at this time.
     has_letters: bool  # The operation contains dead letters.
+    redeliveries: Counter[str]
 
     def concerns(self, key: PartitionKey) -> bool:
         """Tell whether the operation changes a partition."""
@@ -95,6 +99,9 @@ class Settling:
         self.filter_failure: log_pb2.FilterFailure | None = None
         #: The group is a named replay that counts its outcomes.
         self.counts_handled = False
+        #: The redeliveries that have yet to be added to the stored counts, by cause.
+        self.redeliveries: Counter[str] = Counter()
+        self._counts_due_at = 0.0
         self._group = group
         self._limits = limits
         self._delay = delay
@@ -164,6 +171,12 @@ class Settling:
         """Queue the note that a member died or fell silent with records below an offset."""
         self._portion(key, now).merge(Portion(lost_below=below))
 
+    def count_redeliveries(self, cause: str, records: int, now: float) -> None:
+        """Queue a number of redeliveries. It is dropped if the outcome of its operation is unknown."""
+        if not self.redeliveries:
+            self._counts_due_at = now + _COUNTS_DELAY
+        self.redeliveries[cause] += records
+
     def charge(self, charge: Charge, now: float) -> None:
         """Queue a charge of a record."""
         if charge.receipt is not None:
@@ -204,7 +217,7 @@ class Settling:
     @property
     def idle(self) -> bool:
         """Tell whether nothing is queued and nothing is in flight."""
-        return self.in_flight is None and not self._portions and not self._charges
+        return self.in_flight is None and not (self._portions or self._charges or self.redeliveries)
 
     @property
     def no_room(self) -> bool:
@@ -226,8 +239,10 @@ class Settling:
     @property
     def due_at(self) -> float | None:
         """Return when to call ``collect``; None if nothing is queued or an operation is in flight."""
-        if self.waiting_since is None or self.in_flight is not None:
+        if self.in_flight is not None:
             return None
+        if self.waiting_since is None:
+            return max(self._counts_due_at, self._not_before) if self.redeliveries else None
         full = self._chunks >= ENOUGH_CHUNKS or len(self._charges) >= ENOUGH_CHARGES
         delay = 0.0 if full else self._short if self._hurried else self._delay
         at = max(self.waiting_since + delay, self._not_before)
@@ -284,14 +299,17 @@ class Settling:
         began = now if self.waiting_since is None else self.waiting_since
         charges = self._take_charges(skip, make_letter, now)
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
+        redeliveries, self.redeliveries = self.redeliveries, Counter()
         self._restart(now)
         self._hurried = False
         self._spaced_until = _next_multiple(now, SPACING * self._delay)
-        if not portions and not charges:
+        if not (portions or charges or redeliveries):
             if not self._cold or len(self._charges) > self._cold:
                 self._not_before = now + FIRST_PAUSE
             return None
         op = log_pb2.SettleOp(group=self._group)
+        for cause, count in redeliveries.items():
+            op.redeliveries.add(cause=cause, count=count)
         batches: list[bytes] = []
         by_key: dict[PartitionKey, list[tuple[Charge, DeadLetter | None]]] = {key: [] for key in portions}
         for charge, letter in charges:
@@ -313,7 +331,7 @@ class Settling:
                     op.filter_failure.CopyFrom(self.filter_failure)
         framed = encode_op(log_pb2.Op(settle=op), batches)
         taken = [charge for charge, _ in charges]
-        self.in_flight = Settlement(framed, portions, taken, began, bool(batches))
+        self.in_flight = Settlement(framed, portions, taken, began, bool(batches), redeliveries)
         return self.in_flight
 
     def _take_portions(self, skip: Container[PartitionKey], others: int) -> dict[PartitionKey, Portion]:
@@ -402,6 +420,7 @@ class Settling:
             no_room: the disks are full. The dead letters wait, or else the charges, while acks continue.
         """
         it = self._end()
+        self.redeliveries += it.redeliveries
         self._want_again(it.portions, it.charges, it.began)
         if no_room and it.has_letters:
             self._no_room_until = now + self._pause

@@ -35,6 +35,11 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
         found["missed"] = group.missed
         found["last_missed_topic"] = group.last_missed_topic
         found["last_missed_at"] = _time(group.last_missed_at)
+    if group.redeliveries:
+        found["redeliveries"] = {
+            cause: {"records": records, "last_at": _time(group.last_redelivery_at[cause])}
+            for cause, records in group.redeliveries.items()
+        }
     if group.members:
         found["members"] = [
             {
@@ -79,6 +84,11 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
         say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
     if group.missed:
         say(f"the group has {group.missed_in_words}")
+    if group.redeliveries:
+        print_table(
+            ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],
+            [[cause, n, _time(group.last_redelivery_at[cause])] for cause, n in group.redeliveries.items()],
+        )
     if group.members:
         print_table(
             ["MEMBER", "NAME", "KIND", "GRACE", "JOINED"],

@@ -173,6 +173,9 @@ class GroupInfo:
         missed: the records that retention or the deletion of a topic removed before the group had settled
             them. Brokers count them from feature level 5 on. Gaps of the archive count too.
         last_missed_topic, last_missed_at: the topic and the time of the last such removal.
+        redeliveries: how many records the group has had to deliver again, by
+            cause: failure, death, silence, max_lease, reconnection, leader_change, handover or seek.
+        last_redelivery_at: for each of these causes, when it last occurred.
     """
 
     name: str
@@ -188,6 +191,8 @@ class GroupInfo:
     missed: int = 0
     last_missed_topic: str = ""
     last_missed_at: datetime | None = None
+    redeliveries: Mapping[str, int] = field(default_factory=dict, hash=False)
+    last_redelivery_at: Mapping[str, datetime] = field(default_factory=dict, hash=False)
 
     @property
     def missed_in_words(self) -> str:
@@ -207,7 +212,8 @@ class RetryingRecord:
     """A record that failed and waits for another attempt, or is parked.
 
     Attributes:
-        attempts: the attempts so far; ``losses`` of them ended with the death of the member.
+        attempts: the attempts so far.
+        losses: how often the record was suspected or charged because its member died.
         due_at: the earliest time of the next delivery, or None if the record is parked until it is restored.
         errors: the last five, with their times.
         traceback: where a handler raised the last error, and its text. It is empty if that is not known.
@@ -412,6 +418,8 @@ def from_group(group: groups_pb2.Group) -> GroupInfo:
         missed=missed.count,
         last_missed_topic=missed.last_topic,
         last_missed_at=moment(missed.last_at_us) if missed.count else None,
+        redeliveries={each.cause: each.count for each in group.redeliveries},
+        last_redelivery_at={each.cause: moment(each.last_at_us) for each in group.redeliveries},
         members=tuple(
             [
                 GroupMember(each.id, each.name, each.fixed, each.grace_ms / 1000, moment(each.joined_at_us))

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from holdfast.cluster import group_definition
+from holdfast.cluster.delivery.events import RecordsReturned
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
@@ -198,6 +199,9 @@ class GroupsService(Service):
             result, _ = await self._node.submit(op, left(), event)
             for done in result.group.partitions:
                 pending.pop((done.topic, done.partition), None)
+            for again in result.group.redeliveries:
+                if self._node.events is not None:
+                    self._node.events(RecordsReturned(request.name, again.cause, again.count))
         with self._store.read() as reader:
             group = group_message(reader, request.name)
         group.missed = window.missed

@@ -11,6 +11,7 @@ from holdfast.cluster.delivery.events import (
     RecordsCharged,
     RecordsDied,
     RecordsHeard,
+    RecordsReturned,
 )
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.v1 import bus_pb2
@@ -36,7 +37,9 @@ def counted(world: World) -> dict[str, int]:
     for event in world.events:
         if isinstance(event, RecordsHeard):
             total += Counter({"acked": event.acked, "released": event.released})
-        elif isinstance(event, RecordsCharged):
+        elif isinstance(event, RecordsCharged) or (
+            isinstance(event, RecordsReturned) and event.cause in ("death", "silence")
+        ):
             total[event.cause] += event.records
         elif isinstance(event, RecordsDied):
             total["died"] += event.records
@@ -73,7 +76,7 @@ def test_silence_death_and_the_last_attempt() -> None:
     a.ack(A, B, C)
     world.events.clear()
     world.advance(5.1)  # it says nothing
-    assert counted(world) == {"expired": 1, "died": 1}
+    assert counted(world) == {"silence": 1, "died": 1}
     a.beat()
     world.publish("t", 0, b"k5")
     world.run()
@@ -81,7 +84,7 @@ def test_silence_death_and_the_last_attempt() -> None:
     a.disconnect()
     assert world.leader.workloads()["g"].in_flight == 0
     world.advance(3)
-    assert counted(world) == {"lost": 1, "died": 1}
+    assert counted(world) == {"death": 1, "died": 1}
 
 
 def test_what_is_settled_at_most_once_is_counted() -> None:

@@ -1105,7 +1105,11 @@ def test_a_failure_is_charged_once_whatever_becomes_of_its_operation(
     assert a.settled() == {number: [] for number in numbers}
     assert a.seen.count(A) == 1
     if fate in ("lost", "dropped"):
-        fence = [op for op in world.proposed if op.WhichOneof("op") == "settle" and not op.settle.flows]
+        fence = [
+            op
+            for op in world.proposed
+            if op.WhichOneof("op") == "settle" and not (op.settle.flows or op.settle.redeliveries)
+        ]
         assert len(fence) == 1
 
 

@@ -1,0 +1,88 @@
+"""A group counts the records that it delivers again, by cause, and keeps the counts in the log."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from holdfast.cli.output import groups as output
+from holdfast.client.model.groups import from_group
+from holdfast.cluster.delivery.events import RecordsReturned
+from holdfast.cluster.state.group_view import group_message
+from holdfast.v1 import bus_pb2
+from tests.support.live_kit import GROUP, Client, World, definition
+
+A, B = ("t", 0, 0), ("t", 0, 1)
+
+
+def holding_ten(**fields):
+    world = World({"t": 1, "dead": 1})
+    member = Client(world, "a", definition=definition(ack_timeout_ms=5_000, **fields))
+    world.publish("t", 0, *[b""] * 10)
+    world.settle_down()
+    return world, member
+
+
+def described(world):
+    return from_group(world.read(lambda reader: group_message(reader, GROUP)))
+
+
+def reconnect(world, member):
+    member.disconnect()
+    member.connect([A])
+
+
+def change_leader(world, member):
+    world.lead()
+    member.start["unsettled"] = 10
+    member.connect([A])
+
+
+def seek(world, member):
+    member.ack(A, B)
+    world.settle_down()
+    world.seek("t", 0, 1)
+
+
+@pytest.mark.parametrize(
+    ("happen", "counts"),
+    [
+        (lambda world, member: member.ack(A), {}),
+        (lambda world, member: member.nack(B), {"failure": 9}),
+        (lambda world, member: member.nack(B, bus_pb2.NACK_KIND_RELEASE), {"handover": 9}),
+        (lambda world, member: member.disconnect(orderly=True), {"handover": 10}),
+        (lambda world, member: member.disconnect(), {"death": 10}),
+        (lambda world, member: world.advance(5), {"silence": 10}),
+        (reconnect, {"reconnection": 9}),
+        (change_leader, {"leader_change": 9}),
+        (seek, {"seek": 9}),
+    ],
+)
+def test_each_cause_is_counted(happen, counts):
+    world, member = holding_ten()
+    happen(world, member)
+    world.advance(2)
+    assert described(world).redeliveries == counts
+    if happen is not seek:  # The service reports the settled records of a seek.
+        told = [event for event in world.events if isinstance(event, RecordsReturned)]
+        assert sum((Counter({event.cause: event.records}) for event in told), Counter()) == counts
+
+
+def test_a_dead_letter_is_no_redelivery():
+    retry = bus_pb2.RetryPolicy(max_attempts=1)
+    world, member = holding_ten(max_lease_ms=1_000, retry=retry, dead_letter_topic="dead")
+    world.advance(1.5)
+    assert (described(world).redeliveries, len(world.letters("dead"))) == ({"max_lease": 9}, 1)
+    member.nack(B)
+    world.advance(0.8)
+    assert (described(world).redeliveries["failure"], len(world.letters("dead"))) == (8, 2)
+
+
+def test_the_command_shows_the_causes(capsys):
+    world, member = holding_ten()
+    member.disconnect()
+    world.advance(2)
+    output.show(described(world), as_json=False)
+    assert ["death", "10"] in [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
+    assert output.as_dict(described(world))["redeliveries"]["death"]["records"] == 10
