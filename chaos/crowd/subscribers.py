@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 import holdfast
 from holdfast.chaos.crowd.plan import Report
 from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
 
 #: Members that join at the same time.
@@ -41,7 +42,8 @@ class Subscribers:
         while now() < until:
             await asyncio.sleep(min(_LOOK_S, until - now()))
             at = now()
-            silences = [(at - min(one._heard, one._said)) / one._heartbeat_s for one in self._subscriptions]
+            streams = [one.link for one in self._subscriptions if isinstance(one.link, GroupStream)]
+            silences = [(at - min(one._heard, one._said)) / one.core.view.heartbeat_s for one in streams]
             report.silence = max(report.silence, *silences)
         report.subscriptions = sum(bool(one.session) for one in self._subscriptions)
         for task in self._reading:

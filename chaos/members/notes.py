@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from holdfast.chaos.checker.delivery_events import (
@@ -17,11 +17,12 @@ from holdfast.chaos.checker.delivery_events import (
     Verdict,
 )
 from holdfast.chaos.checker.history import Event
-from holdfast.client.consuming.group_stream import Stream
-from holdfast.client.consuming.in_flight import Slot
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.membership import Membership
+from holdfast.client.consuming.record_states import Partition, Ticket
 from holdfast.client.model import events
 from holdfast.client.model.types import Record
+from holdfast.common.offset_runs import offsets_of
 from holdfast.v1 import bus_pb2
 
 #: Seconds, less than a step of the simulation.
@@ -88,13 +89,14 @@ class MemberNotes:
         self._word = 0.0
         #: The last time that the program was stopped.
         self._frozen: Silent | None = None
-        self._hear = member._hear
-        member._hear = self._hears  # type: ignore[method-assign]
-        self._write, self._confirmed = member._write, member._confirmed
-        member._write = self._begin  # type: ignore[method-assign]
-        member._confirmed = self._answered  # type: ignore[method-assign]
-        self._ack_late = member._handed.ack_late
-        member._handed.ack_late = self._acks_late  # type: ignore[method-assign]
+        assert isinstance(member.link, GroupStream)
+        self._stream = member.link
+        self._core = core = member.link.core
+        self._hear, self._greeting, self._confirmed = core.hear, core.greeting, core._confirmed
+        core.hear, core.greeting = self._hears, self._begin  # type: ignore[method-assign]
+        core._confirmed = self._answered  # type: ignore[method-assign]
+        self._ack_late = core.records.ack_late
+        core.records.ack_late = self._acks_late  # type: ignore[method-assign]
 
     # -- what the program does ---------------------------------------------------------------
 
@@ -124,14 +126,14 @@ class MemberNotes:
 
     def fence(self, spot: Spot) -> int:
         """Under which the member has the partition; 0: it has it not."""
-        slot = self._member._handed.by_place.get(spot[:2])
-        return 0 if slot is None else slot.fence
+        partition = self._core.records.partitions.get(spot[:2])
+        return partition.fence if partition is not None and partition.slot else 0
 
     def silent(self, until: float) -> None:
         """The program stops, and goes on then; what it is sent meanwhile is leased to it for so long."""
         if self.open or self._joining:
             # Either end may have counted from then on.
-            since = self._began if self._joining else min(self._member._heard, self._member._said)
+            since = self._began if self._joining else min(self._stream._heard, self._stream._said)
             self._frozen = Silent(self._client, self._member.group, self.session, since, until)
             self._history.add(self._frozen)
 
@@ -141,7 +143,7 @@ class MemberNotes:
         if self.open:
             self.open = False
             # What it was sent last was still said by somebody who knew it.
-            at = self._clock() if orderly else min(self._clock(), self._member._heard + _AFTER)
+            at = self._clock() if orderly else min(self._clock(), self._stream._heard + _AFTER)
             end = SessionOver(self._client, self._member.group, self.session, at, known, orderly)
             self._left = end if orderly else None
             self._history.add(end)
@@ -154,8 +156,8 @@ class MemberNotes:
         The stream may have broken long before, for example while the program was frozen.
         """
         end, self._left = self._left, None
-        if end is not None and end.session == self.session and self._member._heard < end.at:
-            end.at, end.known, end.orderly = min(end.at, self._member._heard + _AFTER), known, False
+        if end is not None and end.session == self.session and self._stream._heard < end.at:
+            end.at, end.known, end.orderly = min(end.at, self._stream._heard + _AFTER), known, False
             self._history.amend(end)
 
     def _note_unanswered(self) -> None:
@@ -164,12 +166,12 @@ class MemberNotes:
             self._history.add(Unanswered(self._client, self._member.group, self._began, self._clock(), held))
 
     def _claims(self) -> list[Spot]:
-        held = self._member._handed._held
+        held = self._core.records.claims()
         return [(*place, offset) for place, offsets in held.items() for offset in offsets]
 
     # -- what the membership does ------------------------------------------------------------
 
-    async def _begin(self, call: Stream) -> None:
+    def _begin(self, now: float, history: bytes = b"") -> bus_pb2.SubscribeRequest:
         self._note_unanswered()
         self._held = self._claims()
         self._told_before.clear()
@@ -178,7 +180,7 @@ class MemberNotes:
         self._began = self._clock()
         self._joining = True
         self._word = self._began
-        await self._write(call)
+        return self._greeting(now, history)
 
     def _hears(self, response: bus_pb2.SubscribeResponse) -> str | None:
         now = self._clock()
@@ -206,8 +208,8 @@ class MemberNotes:
             self._history.amend(frozen)
 
     def _answered(self, settled: bus_pb2.Settled) -> None:
-        handed, numbers = self._member._handed, (settled.number, *settled.also)
-        places = handed.places_of(numbers)
+        unanswered, numbers = self._core.records.settles.unanswered, (settled.number, *settled.also)
+        places = {each.slot: each.place for number in numbers for each in unanswered.get(number, ())}
         refused: dict[Spot, list[str]] = {}
         for refusal in settled.refusals:
             if refusal.slot in places:
@@ -228,23 +230,22 @@ class MemberNotes:
     def _sent(self, numbers: Iterable[int]) -> list[tuple[int, Spot]]:
         """Return the records of these unanswered Settles, each with the number of its Settle."""
         return [
-            (number, (*slot.place, offset))
+            (number, (*report.place, offset))
             for number in numbers
-            for slot, offsets, _ in self._member._handed._told.get(number, ())
-            for offset in offsets
+            for report in self._core.records.settles.unanswered.get(number, ())
+            for offset in report.offsets
         ]
 
-    def _acks_late(self, slot: Slot, lease: int, offsets: Sequence[int]) -> Sequence[int]:
+    def _acks_late(self, partition: Partition, ticket: Ticket, offset: int) -> None:
         """What was handled before is said to be, as soon as it comes again."""
-        left = self._ack_late(slot, lease, offsets)
-        for offset in sorted(set(offsets).difference(left)):
-            self._say((*slot.place, offset), "ack", None, slot.fence)
-        return left
+        self._ack_late(partition, ticket, offset)
+        self._say((*partition.place, offset), "ack", None, partition.fence)
 
     def on_event(self, event: events.SubscriptionEvent) -> None:
         """What the membership tells."""
         if isinstance(event, events.Welcomed):
-            held, kept = self._claims(), self._member._handed._kept or {}
+            held = self._claims()
+            kept = {(it.topic, it.partition): offsets_of(it.base, it.runs) for it in self._core._kept or ()}
             self._history.add(
                 Joined(
                     client=self._client,
@@ -282,14 +283,7 @@ class MemberNotes:
 
     def _say_again(self) -> None:
         """What was said over an earlier connection is said over this one, where it is still taken."""
-        handed = self._member._handed
-        again = {
-            (*slot.place, offset)
-            for slot in handed.slots.values()
-            for offsets in slot.acked.values()
-            for offset in offsets
-        }
-        again |= {(*slot.place, offset) for slot, _, offset, _ in (*handed._nacks, *handed._releases)}
+        again = {(*each.place, at) for each in self._core.records.settles.unsent() for at in each.offsets}
         for spot, told in list(self._told.items()):
             if told.session != self.session:
                 del self._told[spot]
@@ -300,7 +294,7 @@ class MemberNotes:
         topic, partition, offset = spot
         if spot in self._told:
             # The record came again before its earlier outcome was answered, and that answer is still due.
-            sent = [key for key in self._sent(self._member._handed._told) if key[1] == spot]
+            sent = [key for key in self._sent(self._core.records.settles.unanswered) if key[1] == spot]
             if sent:
                 self._told_before.setdefault(sent[-1], self._told[spot])
         self._told[spot] = told = Told(

@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
-from holdfast.client.consuming.in_flight import InFlightRecords, Slot
+from holdfast.client.consuming.in_flight import InFlightRecords
 from holdfast.client.consuming.lease_clock import LeaseClock
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
@@ -226,13 +226,7 @@ def _without_probes() -> AbstractContextManager[None]:
 
 def _behind_a_silence() -> AbstractContextManager[None]:
     """In order, a member that is handed records again keeps what it has from behind them."""
-
-    def take_away(self: InFlightRecords, slot: Slot, offsets: Sequence[int]) -> None:
-        for offset in offsets:
-            if slot.open.pop(offset, 0) & 1:
-                self.lost.append((*slot.place, offset))
-
-    return together(replaced(InFlightRecords, "take_away", take_away), _without_probes())
+    return together(replaced(InFlightRecords, "take_away", lambda *_: None), _without_probes())
 
 
 def _limit_by_worker() -> AbstractContextManager[None]:

@@ -9,8 +9,8 @@ from holdfast.chaos.checker.delivery_events import Consumption, Produced, Spot, 
 from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.checker.history import History, Outcome
 from holdfast.chaos.members.notes import MemberNotes
-from holdfast.client.consuming.in_flight import Nack
 from holdfast.client.consuming.membership import Membership
+from holdfast.client.consuming.record_states import Nack
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.model import events
@@ -91,8 +91,8 @@ class HandlerNotes:
         self.member = MemberNotes(
             self._history, self._client, self._life, member, self._clock, self._take_away
         )
-        handed = member._handed
-        take, ack, nack, close = member.take, handed.ack, handed.nack, member.close
+        handed = member.link.core.records
+        take, report, close = member.take, handed.report, member.close
 
         async def taking(limit: int) -> list[Record]:
             records = await take(limit)
@@ -100,21 +100,17 @@ class HandlerNotes:
                 self._came(record)
             return records
 
-        def acking(topic: str, partition: int, offset: int) -> bool:
-            fence = self._fence((topic, partition, offset))
-            counts = ack(topic, partition, offset)
-            if counts:
-                self._told((topic, partition, offset), "ack", None, fence)
-            return counts
-
         def acking_all(records: Iterable[Record]) -> None:
             for record in records:
-                acking(record.topic, record.partition, record.offset)
+                reporting(record, None)
 
-        def nacking(topic: str, partition: int, offset: int, said: Nack, /) -> bool:
+        def reporting(record: Record, said: Nack | None, /) -> bool:
+            topic, partition, offset = record[:3]
             fence = self._fence((topic, partition, offset))
-            counts = nack(topic, partition, offset, said)
-            if counts:
+            counts = report(record, said)
+            if counts and said is None:
+                self._told((topic, partition, offset), "ack", None, fence)
+            elif counts and said is not None:
                 self._told((topic, partition, offset), _SAID[said.kind], said.delay_ms, fence)
                 if handed.in_order:
                     # What is behind it is void with it, also what was in the same call.
@@ -130,7 +126,7 @@ class HandlerNotes:
             await close()
 
         member.take, member.close = taking, closing  # type: ignore[method-assign]
-        handed.ack_all, handed.nack = acking_all, nacking  # type: ignore[method-assign, assignment]
+        handed.ack_all, handed.report = acking_all, reporting  # type: ignore[method-assign, assignment]
 
     def watch_runner(self, runner: Runner) -> None:
         """What it begins is in a handler's hands."""
@@ -251,7 +247,7 @@ class HandlerNotes:
                 return
             # The worker keeps the order within a run, so the record counts as delivered when it is called.
             assert self._membership is not None
-            _ = self._membership._handed  # This notes the pending ack of the record before it.
+            _ = self._membership.link.core.records  # This notes the pending ack of the record before it.
             held.received = self._clock()
         held.begun = True
         self.member.handed(record, held.session, held.received, held.fence)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 
-from holdfast.chaos.sim.planting import Planted, replaced, together
-from holdfast.client.consuming.deliveries import Deliveries
-from holdfast.client.consuming.reused_offsets import ReusedOffsets
+from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.client.consuming.in_flight import InFlightRecords
 from holdfast.client.transport.history import KnownHistory
 
 
@@ -15,10 +14,7 @@ def _client_ignores_history() -> AbstractContextManager[None]:
 
 
 def _old_acks_count() -> AbstractContextManager[None]:
-    return together(
-        replaced(ReusedOffsets, "is_outdated", lambda *_: False),
-        replaced(Deliveries, "was_redelivered", lambda *_: False),
-    )
+    return replaced(InFlightRecords, "number_of", lambda self, *_: self._number + 1)
 
 
 PLANTED = (

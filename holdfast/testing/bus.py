@@ -34,6 +34,7 @@ from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.calls.topic_requests import to_topic_info
 from holdfast.client.calls.topics import new_topic_limits, warn_of_kept_settings
 from holdfast.client.client import Client
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import failure_of
@@ -61,7 +62,7 @@ from holdfast.rpc.services.groups.dead_letters import to_message
 from holdfast.rpc.services.publish.transact import written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
 from holdfast.testing.clock import EPOCH, VirtualClock
-from holdfast.testing.member import LocalMember, LocalRunner
+from holdfast.testing.member import LocalLink, LocalRunner
 from holdfast.testing.scratch import set_up
 from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
@@ -286,7 +287,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         """
         running = self._member(member)
         for runner in running.runners:
-            runner.member.cut()
+            runner.link.cut()
         running.task.cancel()
 
     def _include_handlers(self) -> None:
@@ -345,7 +346,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             return runners[-1]
 
         async def pause(_: object) -> None:
-            await runners[0].member.wait_for_change()
+            await runners[0].link.wait_for_change()
 
         starter = replace(self._client._host.starter, join=self._join, make_runner=make_runner, pause=pause)
         runner = starter.start(handler, f"member-{name.rpartition('-')[2]}", None, beside=worker)
@@ -358,9 +359,9 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         queues: bool,
         on_event: Callable[[SubscriptionEvent], None],
         **named: Any,
-    ) -> LocalMember:
+    ) -> Membership:
         hello = self._client._hello(*given, **named)
-        return LocalMember(
+        link = LocalLink(
             self._broker,
             self._connected,
             hello,
@@ -368,6 +369,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             queues=queues,
             on_event=on_event,
         )
+        return Membership(link)
 
     def _make_topics(self, options: Options) -> None:
         first = None
@@ -509,7 +511,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             if await self._quiet() | await self._poll():
                 soon = max(soon, clock.time() + MOMENT)
             for runner in self._living():
-                runner.member.stay_alive(soon)
+                runner.link.stay_alive(soon)
             at = min(self._broker.due(), clock.due())
             if at > soon:
                 break
@@ -568,13 +570,13 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     def _turn(self) -> bool:
         some = self._hand_over()
         return some or any(
-            each.member.recovering or (each.member.waiting and each.has_room) for each in self._living()
+            each.link.recovering or (each.link.waiting and each.has_room) for each in self._living()
         )
 
     def _hand_over(self) -> bool:
         some = self._broker.turn()
         for runner in self._living():
-            some |= runner.member.turn()
+            some |= runner.link.turn()
         return some
 
     def _at_work(self) -> set[Job | SideCall]:

@@ -7,14 +7,14 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler
-from holdfast.client.model.events import Disconnected, SubscriptionEvent
+from holdfast.client.model.events import Disconnected
 from holdfast.client.model.types import Record
-from holdfast.client.transport.connection import Connection
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import HoldfastError
@@ -27,47 +27,28 @@ from holdfast.v1 import bus_pb2
 _ROOM = 1 << 20
 
 
-class LocalMember(Membership):
-    """A membership whose messages are handed over by ``turn``, and by nothing else."""
+class LocalLink(Link):
+    """Drives a member whose messages are handed over by ``turn``, and by nothing else."""
 
-    def __init__(
-        self,
-        broker: LocalBroker,
-        connection: Connection,
-        hello: bus_pb2.SubscribeStart,
-        *,
-        max_in_flight: int,
-        queues: bool,
-        on_event: Callable[[SubscriptionEvent], None],
-    ) -> None:
+    def __init__(self, broker: LocalBroker, *given: Any, **named: Any) -> None:
+        super().__init__(*given, **named, timeout=math.inf)
         self._broker = broker
         self._stream_here: Session | None = None
-        self._assigned = False
         #: The group may have something to say.
         self._notified = False
         #: The broker's ``changes`` at the last refusal, and the count at which a join would fail again.
         self._refused_at = self._waits_at = -1
         self._recovery: asyncio.Task[None] | None = None
-        super().__init__(
-            connection,
-            hello,
-            max_in_flight=max_in_flight,
-            give_up_after=None,
-            timeout=math.inf,
-            on_event=on_event,
-            on_end=lambda membership: None,
-            queues=queues,
-        )
 
     @property
     def waiting(self) -> bool:
         """Records are here that nobody has taken."""
-        return bool(self._queue) and not self._closing
+        return bool(self.core.queue) and not self.closed
 
     @property
     def recovering(self) -> bool:
         """Tell whether the member is removing the cause of a refusal, or is about to end with it."""
-        return self._recovery is not None and (not self._recovery.done() or self._failure is not None)
+        return self._recovery is not None and (not self._recovery.done() or self.failure is not None)
 
     async def wait_for_change(self) -> None:
         """Put off the next join until the log has changed, because polling would slow a long ``advance``."""
@@ -75,7 +56,7 @@ class LocalMember(Membership):
 
     def turn(self) -> bool:
         """Hand over what there is to say, in both directions; False: nothing."""
-        if self._closing or self._failure is not None:
+        if self.closed or self.failure is not None:
             return False
         if self.recovering or self._waits_at == self._broker.changes:
             return False
@@ -96,56 +77,50 @@ class LocalMember(Membership):
 
     def cut(self) -> None:
         """The process is gone, without a word."""
-        self._closing = True
+        self.end()
         if self._recovery is not None:
             self._recovery.cancel()
-        session, self._stream_here = self._stream_here, None
-        if session is not None:
-            self._broker.live.leave(session)
-        self._wake()
+        self._hang_up()
 
-    async def close(self) -> None:
-        """Give back what was not begun, and leave the group."""
-        if self._closing:
-            return
-        self.pause()
-        self.release_waiting()
+    def start(self, each_second: Callable[[float], None]) -> None:
+        """Leave the join to the next turn."""
+
+    def flush_soon(self) -> None:
+        """Leave the requests to the next turn."""
+
+    def flush_now(self) -> None:
+        """Leave the requests to the next turn."""
+
+    async def leave(self, *, in_turn: bool) -> None:
+        """Take turns until nothing is left to say, and leave the group."""
         while self.turn() | self._broker.turn():
             pass
-        self._closing = True
-        if self._recovery is not None:
-            self._recovery.cancel()
-        session, self._stream_here = self._stream_here, None
-        if session is not None:
-            self._broker.live.say_goodbye(session)
-            self._broker.live.leave(session, orderly=True)
-        self._wake()
+        if self._stream_here is not None:
+            self._broker.live.say_goodbye(self._stream_here)
+        self._hang_up(orderly=True)
 
-    async def abandon(self) -> None:
+    async def stop(self) -> None:
+        """End the session without a word."""
         self.cut()
 
-    # -- in place of a stream -----------------------------------------------------------
-
-    def _begin(self) -> asyncio.Task[None]:
-        return self._loop.create_task(_nothing())
-
-    def _soon(self) -> None:
-        """The next turn takes it along."""
+    def _hang_up(self, *, orderly: bool = False) -> None:
+        session, self._stream_here = self._stream_here, None
+        if session is not None:
+            self._broker.live.leave(session, orderly=orderly)
 
     def _notify(self) -> None:
         self._notified = True
 
     def _connect(self) -> None:
-        start = self._greeting().start
+        start = self.core.greeting(self.loop.time()).start
         hello = check_start(start, max_credits=self._broker.settings.max_credits)
-        self._assigned = False
         self._stream_here = self._broker.live.join(hello, self._notify)
 
     def _speak(self, session: Session) -> bool:
-        if not self._assigned or session.ended is not None:
+        if not self.core.is_assigned or session.ended is not None:
             return False  # there are no slots to speak of, or nobody hears it
         live, some = self._broker.live, False
-        for request in self._messages():
+        for request in self.core.requests(self.loop.time()):
             some = True
             kind = request.WhichOneof("kind")
             if kind == "settle":
@@ -158,6 +133,7 @@ class LocalMember(Membership):
                 live.pause(session, paused=request.pause.paused, breaker=request.pause.breaker)
             elif kind == "let_go":
                 live.let_go(session, request.let_go.slots)
+        self.carry_out()
         return some
 
     def _listen(self, session: Session) -> bool:
@@ -167,8 +143,7 @@ class LocalMember(Membership):
         self._notified = False
         while (message := live.next_message(session)) is not None:
             some = True
-            if self._hear(message) == "assignment":
-                self._assigned = True
+            self.hear(message)
         if session.ended is not None:
             raise session.ended
         if (session.willing and session.holder.takes) or live.owes(session):
@@ -179,41 +154,39 @@ class LocalMember(Membership):
                 self._notified = True  # there may be more
                 if batch.records:
                     raw = fetched_response(batch, bus_pb2.Delivery(), lambda key: live.slot_of(session, key))
-                    self._hear(bus_pb2.SubscribeResponse.FromString(raw))
+                    self.hear(bus_pb2.SubscribeResponse.FromString(raw))
         return some
 
     def _broken(self, error: HoldfastError) -> None:
-        session, self._stream_here = self._stream_here, None
-        if session is not None:
-            self._broker.live.leave(session)
-        self._assigned = False
-        self._disconnected()
+        self._hang_up()
+        self.core.disconnected()
         if error.retriable:
-            self._tell(Disconnected(error))
-        elif self.on_refusal is None or self.definition is not None:
+            self.tell(Disconnected(error))
+        elif not self.may_recover:
             self._recovery = None
-            self._fail(error)
+            self.end(error)
         else:
             self._refused_at = self._broker.changes
-            self._recovery = self._loop.create_task(self._recover_or_fail(error))
-            self._recovery.add_done_callback(self._stopped)
+            self._recovery = self.loop.create_task(self._recover_or_fail(error))
+            self._recovery.add_done_callback(self.check_task)
 
     async def _recover_or_fail(self, error: HoldfastError) -> None:
         try:
-            if not await self._recover(error):
-                self._fail(error)
+            if not await self.recover(error):
+                self.end(error)
         except HoldfastError as final:
-            self._fail(final)
+            self.end(final)
 
 
 class LocalRunner(Runner):
     """A runner that keeps account of its calls."""
 
     def __init__(
-        self, handler: Handler[Any, Any], member: LocalMember, *, begun: list[Record], **named: Any
+        self, handler: Handler[Any, Any], member: Membership, *, begun: list[Record], **named: Any
     ) -> None:
         super().__init__(handler, member, **named)
-        self.member = member
+        assert isinstance(member.link, LocalLink)
+        self.link = member.link
         self._begun_before = begun
 
     @property
@@ -229,7 +202,3 @@ class LocalRunner(Runner):
     def _begin(self, job: Job) -> None:
         self._begun_before += [each.record for each in job.batch if not each.skip]
         super()._begin(job)
-
-
-async def _nothing() -> None:
-    pass

@@ -9,7 +9,9 @@ from unittest.mock import patch
 import pytest
 
 from holdfast import GroupDefinition
-from holdfast.client.consuming.member_stream import MemberStream
+from holdfast.client.consuming.credits import Credits
+from holdfast.client.consuming.group_stream import GroupStream
+from holdfast.client.consuming.member_core import MemberCore
 from holdfast.client.consuming.membership import Membership
 from holdfast.cluster.levels import LATEST
 from holdfast.common.feature_levels import STORED_LEASES
@@ -141,7 +143,7 @@ def test_a_short_pause_is_enough_to_lose_records(scene, style, missed):
 def test_a_worker_that_cannot_join_again_stops_before_others_get_its_records(scene, monkeypatch):
     _, begun = scene.member("handler", "a", 60)
     assert scene.sim.run_until(lambda: begun == [0, 1], 10)
-    monkeypatch.setattr(MemberStream, "_check_cluster", lambda *_: asyncio.sleep(6))
+    monkeypatch.setattr(GroupStream, "_check_cluster", lambda *_: asyncio.sleep(6))
     scene.end_streams(UnavailableError("a proxy is down"))
     scene.sim.run_for(5)
     assert begun == [0, 1, 2]
@@ -189,7 +191,7 @@ def test_a_member_begins_no_record_after_the_longest_lease(scene, style):
     scene.do(lambda bus: bus.publish_many("u", range(10)))
     scene.sim.run_for(1)
     # Otherwise the member would learn of its loss from the next delivery of the same records.
-    with patch.object(MemberStream, "_take"), patch.object(MemberStream, "_grant", return_value=0):
+    with patch.object(MemberCore, "_take"), patch.object(Credits, "grant", return_value=0):
         scene.sim.run_for(10)
     assert held == [True] * 3
 

@@ -9,7 +9,7 @@ import pytest
 
 import holdfast
 from holdfast import Breaker, Record, RejectRecord, Retry, RetryLater, subscriber
-from holdfast.client.consuming.member_stream import MemberStream
+from holdfast.client.consuming.member_core import MemberCore
 from holdfast.client.model.handler_errors import ParkRecord
 from holdfast.testing import TestBus
 
@@ -28,13 +28,13 @@ async def bus(test: TestBus) -> TestBus:
 @pytest.fixture
 def sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Return a list that receives the number of records in each delivery."""
-    seen, enqueue = [], MemberStream._enqueue
+    seen, enqueue = [], MemberCore._enqueue
 
-    def noting(self: MemberStream, slot: int, lease: int, delivered: Any) -> None:
-        seen.append(len(delivered.offsets))
-        enqueue(self, slot, lease, delivered)
+    def noting(self: MemberCore, *given: Any) -> None:
+        seen.append(len(given[-1].offsets))
+        enqueue(self, *given)
 
-    monkeypatch.setattr(MemberStream, "_enqueue", noting)
+    monkeypatch.setattr(MemberCore, "_enqueue", noting)
     return seen
 
 
@@ -301,7 +301,7 @@ async def test_a_run_from_before_a_seek_does_not_count_at_a_new_leader(
     await bus.advance(4.5)
     with monkeypatch.context() as patch:
         if not has_heard:
-            patch.setattr(MemberStream, "_hear", lambda *_: None)
+            patch.setattr(MemberCore, "hear", lambda *_: None)
         await client.seek_group("g", "t", "earliest")
         await bus.advance(0.1 if has_heard else 1)
     bus.restart_broker()

@@ -65,7 +65,7 @@ def test_quick_handlers_get_runs_and_a_changing_prefetch(monkeypatch: pytest.Mon
             yield pick
 
     def resizing(member: Membership, count: int) -> None:
-        seen["grown" if count > member._max_in_flight else "shrunk"] += 1
+        seen["grown" if count > member.link.core.credits.max_in_flight else "shrunk"] += 1
         resize(member, count)
 
     monkeypatch.setattr(KeyedFlow, "extend_run", extending)

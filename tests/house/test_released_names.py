@@ -21,7 +21,7 @@ LOGGERS = {
     "holdfast.client.group_stream": "holdfast.client.consuming.group_stream",
     "holdfast.client.handlers.combining": "holdfast.client.handlers.shared_member",
     "holdfast.client.idempotent": "holdfast.client.publishing.idempotent",
-    "holdfast.client.member_stream": "holdfast.client.consuming.member_stream",
+    "holdfast.client.member_stream": "holdfast.client.consuming.member_core",
     "holdfast.client.membership": "holdfast.client.consuming.membership",
     "holdfast.client.producer": "holdfast.client.publishing.producer",
     "holdfast.rpc.record_log": "holdfast.rpc.telemetry.record_log",

@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from holdfast.client.model.types import Record
-from holdfast.client.publishing.transaction import MAX_BYTES, Transaction, runs_of
+from holdfast.client.publishing.transaction import MAX_BYTES, Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Tries
+from holdfast.common.offset_runs import runs_of
 from holdfast.errors import (
     AlreadySettledError,
     FailedPreconditionError,

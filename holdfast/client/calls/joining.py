@@ -9,6 +9,7 @@ from typing import Any
 from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.including import handlers_in
@@ -163,17 +164,16 @@ class MemberCalls(Calls):
         on_event: Callable[[SubscriptionEvent], None] | None,
         **hello: Any,
     ) -> Membership:
-        membership = Membership(
+        link = GroupStream(
             self._connected,
             self._hello(group, definition, **hello),
             max_in_flight=max_in_flight,
             give_up_after=give_up_after,
             timeout=min(self.options.timeout, self.options.delivery_timeout),
             on_event=on_event,
-            on_end=self._subscriptions.discard,
             queues=queues,
         )
-        return membership.handle_among(self._subscriptions)
+        return Membership(link, self._subscriptions.discard).handle_among(self._subscriptions)
 
     # -- handlers ----------------------------------------------------------------
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES
-from holdfast.client.consuming.first_protocol import FirstProtocol
-from holdfast.client.consuming.group_stream import Stream
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.membership import NOTHING, Membership
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
@@ -57,33 +56,31 @@ class Subscription(Membership):
             prefetch_bytes=prefetch_bytes,
             plain=True,
         )
-        self._first_protocol = FirstProtocol()
-        super().__init__(
+        link = GroupStream(
             connection,
             hello,
             max_in_flight=max_in_flight,
             give_up_after=give_up_after,
             timeout=timeout,
             on_event=on_event,
-            on_end=on_end,
-            claims_work=False,
         )
+        super().__init__(link, on_end)
         self.auto_ack = auto_ack
 
     async def committed(self, timeout: Duration | None = None) -> dict[tuple[str, int], int]:  # type: ignore[override]
         """Wait until the acknowledgements so far are durable on a majority.
 
         Returns:
-            The group's committed offsets by (topic, partition). Acknowledged records after such an offset are
-            not delivered again either.
-            come again, and others do.
+            The group's committed offsets by (topic, partition). Records before such an offset are not
+            delivered again. Of the records after it, only the unacknowledged ones are.
 
         Raises:
             DeadlineExceededError: not within ``timeout`` seconds.
             HoldfastError: the subscription failed.
         """
         await self.settled(timeout)
-        return {place: max(start, self._committed.get(place, 0)) for place, start in self._starts.items()}
+        view = self._core.view
+        return {place: max(start, view.committed.get(place, 0)) for place, start in view.starts.items()}
 
     def consumed(self, records: Iterable[Record]) -> None:
         """Note that a transaction has settled these records; ``committed`` counts them."""
@@ -93,22 +90,9 @@ class Subscription(Membership):
     @property
     def by_place(self) -> bool:
         """Tell whether transactions name records by place, not by lease. See ``Membership.by_place``."""
-        return self._first_protocol.speaks or self._closing
+        return self.link.speaks_first_protocol or self.link.closed
 
     def fence(self, topic: str, partition: int) -> int:
         """Return the generation since which this member owns the partition; 0: not known."""
-        slot = self._handed.by_place.get((topic, partition))
-        return 0 if slot is None else slot.fence
-
-    def _start_afresh(self) -> None:
-        self._first_protocol.partitions.clear()
-        super()._start_afresh()
-
-    def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
-        self._first_protocol.speaks = first_protocol
-        return self._first_protocol.over(call) if first_protocol else call
-
-    def _give_back(self) -> None:
-        # The broker does so with the end of the stream.
-        self._queue.clear()
-        self._at = 0
+        found = self._core.records.partitions.get((topic, partition))
+        return found.fence if found is not None and found.slot else 0

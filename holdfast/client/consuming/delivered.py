@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import repeat
 
-from holdfast.client.consuming.in_flight import Place, offsets_of
+from holdfast.client.consuming.record_states import Place
 from holdfast.client.model.types import Acknowledger, Batch, Record, make_record
 from holdfast.common.collector import CollectorPause
+from holdfast.common.offset_runs import offsets_of
 from holdfast.errors import InternalError
 from holdfast.records import decode_batch
 from holdfast.v1 import bus_pb2, records_pb2
@@ -23,11 +24,12 @@ class Delivered:
         make: builds the records. It is called at most once.
     """
 
-    __slots__ = ("_records", "offsets", "topic")
+    __slots__ = ("_records", "append_times", "offsets", "topic")
 
-    def __init__(self, topic: str, offsets: Sequence[int], make: Callable[[], Iterable[Record]]) -> None:
-        self.topic = topic
-        self.offsets = offsets
+    def __init__(
+        self, topic: str, offsets: Sequence[int], times: Sequence[int], make: Callable[[], Iterable[Record]]
+    ) -> None:
+        self.topic, self.offsets, self.append_times = topic, offsets, times
         self._records: list[Record] | Callable[[], Iterable[Record]] = make
 
     @property
@@ -56,7 +58,9 @@ def from_stored(stored: records_pb2.StoredBatch, data: bytes, subscription: Ackn
     pick = range(first - base, last - base + 1)
     batch = Batch(stored.topic, stored.partition, base, stored.append_time_us, columns, pick)
     batch.offsets = list(batch.offsets)  # All lookups then share one int object per offset.
-    return Delivered(batch.topic, batch.offsets, partial(batch.records, subscription))
+    return Delivered(
+        batch.topic, batch.offsets, (stored.append_time_us,), partial(batch.records, subscription)
+    )
 
 
 def from_sparse(
@@ -90,7 +94,7 @@ def from_sparse(
         )
         return map(make_record, fields)
 
-    return Delivered(place[0], offsets, make)
+    return Delivered(place[0], offsets, append_times, make)
 
 
 def _append_times(sparse: bus_pb2.SparseBatch, count: int) -> Sequence[int]:

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections import deque
 from typing import cast
 
+import grpc
+
 from holdfast.client.consuming.acks import PartitionAcks
-from holdfast.client.consuming.group_stream import Stream
-from holdfast.client.consuming.in_flight import offsets_of
+from holdfast.common.offset_runs import offsets_of
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 
@@ -19,6 +20,7 @@ from holdfast.v1 import bus_pb2
 _HEARTBEAT_MS = 60_000
 
 _Place = tuple[str, int]
+Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
 
 
 class FirstProtocol:
@@ -26,8 +28,6 @@ class FirstProtocol:
 
     def __init__(self) -> None:
         self.partitions: dict[_Place, PartitionAcks] = {}
-        #: The present stream leads to such a leader.
-        self.speaks = False
 
     def over(self, call: Stream) -> Stream:
         """Wrap a call of protocol 0 so that it takes and returns messages of protocol 2."""

@@ -1,19 +1,25 @@
-"""Keeps a Subscribe call to the leader open, and reconnects after retriable failures."""
+"""Carries a member's messages over a Subscribe call to the leader, and reconnects after failures."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from collections.abc import Callable
+from typing import Any
 
 import grpc
 
-from holdfast.client.consuming.lease_clock import AWAY_SECONDS, LeaseClock
-from holdfast.client.model.events import Disconnected, SubscriptionEvent
+from holdfast.client.consuming.first_protocol import FirstProtocol, Stream
+from holdfast.client.consuming.lease_clock import AWAY_SECONDS
+from holdfast.client.consuming.link import Link
+from holdfast.client.consuming.member_core import Phase
+from holdfast.client.model.events import Disconnected
+from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.backoff import Backoff
-from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.tasks import cancel
+from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.client.transport.tasks import cancel, settle
+from holdfast.common.alarm import Alarm
 from holdfast.errors import ClosedError, HoldfastError, InternalError, NoLeaderError, UnavailableError
 from holdfast.v1 import bus_pb2
 
@@ -26,136 +32,175 @@ _SILENCE_SECONDS = 1.0
 _UNCHECKED_ROUNDS = 20
 #: This pause follows an internal error, because each join resets the normal backoff. Leases outlast it.
 _AFTER_A_BUG_SECONDS = 1.0
+#: A timer may fire this much too early, because uvloop rounds to milliseconds.
+_TIMER_SECONDS = 0.002
 
-Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
 
-
-class GroupStream:
-    """Connects and reconnects to the leader; subclasses read and write the messages.
+class GroupStream(Link):
+    """Connects a member to the leader, and reads and writes its stream.
 
     Args:
         give_up_after: seconds without a broker after which the stream fails. None means never.
-        timeout: the time limit of one search for the leader, in seconds.
+        given, named: the arguments of ``Link``.
     """
 
-    def __init__(
-        self,
-        connection: Connection,
-        *,
-        give_up_after: float | None,
-        timeout: float,
-        on_event: Callable[[SubscriptionEvent], None] | None,
-    ) -> None:
-        self._connection = connection
+    def __init__(self, *given: Any, give_up_after: float | None, **named: Any) -> None:
+        super().__init__(*given, **named)
         self._give_up_after = give_up_after
-        self._timeout = timeout
-        self._on_event = on_event
-        self._loop = asyncio.get_running_loop()
-        self._lease_clock = LeaseClock(connection.effects.wall_us)
-        self._heard = 0.0
-        #: The time at which the event loop last ran, and the term of the stream's leader.
-        self._turned = 0.0
-        self._term = 0
-        #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
-        self._history_changes = connection.history.changes
-        self._history_id = b""
-        self._server = ""
-        #: The current call, once the broker has sent its first assignment.
-        self._stream: Stream | None = None
-        self._failure: HoldfastError | None = None
-        self._closing = False
+        self._first_protocol = FirstProtocol()
+        #: The times at which the broker was last heard and written to, and at which the event loop last ran.
+        self._heard = self._said = self._turned = 0.0
+        #: The address and the term of the stream's leader.
+        self._server, self._term = "", 0
+        self._flush = asyncio.Event()
+        self._flush_alarm = Alarm(self._flush.set)
+        if (metrics := client_metrics()) is not None:
+            group = self.core.hello.group
+            self.core.count = lambda topic, count: metrics.received(topic, group, self._server, count)
 
-    # -- for subclasses -----------------------------------------------------------
+    def start(self, each_second: Callable[[float], None]) -> None:
+        """Start the task that connects."""
+        self._each_second = each_second
+        self._runner = self.loop.create_task(self._run())
+        self._runner.add_done_callback(self.check_task)
 
-    def _start_afresh(self) -> None:
-        """Drop all offsets, because the cluster has another history."""
-        raise NotImplementedError
+    async def leave(self, *, in_turn: bool) -> None:
+        """Send a Leave when the client's throttle allows it, and wait until the broker ends the stream."""
+        await self.until_confirmed(self.timeout)
+        if self.speaks_first_protocol or self.closed:
+            return
+        until = self.loop.time() + self.timeout
+        self.core.phase = max(self.core.phase, Phase.WAITS_TO_LEAVE)
+        async with self.connection.leaving.slot(self.timeout / 2 if in_turn else 0):
+            self.core.phase = Phase.LEAVING
+            self._flush.set()
+            await asyncio.wait([self._runner], timeout=until - self.loop.time())
 
-    def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
-        """Return the call to read and write, which a subclass may wrap in a translator.
+    async def stop(self) -> None:
+        """Cancel the stream."""
+        self._runner.cancel()
+        await settle([self._runner])
 
-        Args:
-            first_protocol: the call may lead to a broker of release 0.1.
-        """
-        return call
+    # -- writing and reading ----------------------------------------------------------
+
+    def flush_now(self) -> None:
+        """Wake the writing task."""
+        self._flush.set()
+
+    def flush_soon(self) -> None:
+        """Plan a flush after this turn of the event loop."""
+        if not self.flush_planned:
+            self.flush_planned = True
+            self.loop.call_soon(self._plan)
+
+    def _plan(self) -> None:
+        if (until := self.core.collects_until(self.loop.time())) is not None:
+            # Clear the flag, so that a later nack, which must not wait, plans its own flush.
+            self.flush_planned = False
+            self._flush_alarm.ring_by(until)
+        elif linger := self.core.linger():
+            self.loop.call_later(linger, self._flush.set)
+        else:
+            self._flush.set()
+
+    async def _write(self, call: Stream, history: bytes = b"") -> None:
+        core, heartbeat = self.core, Alarm(self._flush.set)
+        try:
+            await self._send(call, core.greeting(self.loop.time(), history))
+            while True:
+                due = core.heartbeat_at
+                if core.is_assigned:
+                    heartbeat.ring_by(due + _TIMER_SECONDS)
+                await self._flush.wait()
+                self._flush.clear()
+                self.flush_planned = False
+                if core.is_assigned:
+                    await self._write_pending(call, due)
+        finally:
+            heartbeat.cancel()
+            self._flush_alarm.cancel()
+
+    async def _write_pending(self, call: Stream, heartbeat_at: float) -> None:
+        core = self.core
+        for number, request in enumerate(core.requests(self.loop.time())):
+            if not number and request.HasField("settle"):
+                self._flush_alarm.cancel()  # The collected acks leave now.
+            await self._send(call, request)
+        if core.records.settles.due and core.collects_until(self.loop.time()) is None:
+            self._flush.set()
+        self.carry_out()
+        if core.phase is Phase.LEAVING:
+            await self._send(call, bus_pb2.SubscribeRequest(leave=bus_pb2.Leave()))
+            await call.done_writing()
+            await asyncio.Event().wait()  # The reading task ends the call.
+        if self.loop.time() >= heartbeat_at or not (core.leases.is_asking or core.leases.is_valid()):
+            await self._send(call, core.heartbeat(self.loop.time()))
+
+    async def _send(self, call: Stream, request: bus_pb2.SubscribeRequest) -> None:
+        await call.write(request)
+        self._said = self.loop.time()
 
     async def _read(self, call: Stream, backoff: Backoff) -> None:
-        """Handle the broker's messages until the call ends; call ``_connected`` at the first assignment."""
-        raise NotImplementedError
-
-    async def _write(self, call: Stream) -> None:
-        """Send the start message, and then the member's requests until the call ends."""
-        raise NotImplementedError
-
-    def _disconnected(self) -> None:
-        """Drop the state of a call that has failed."""
-        raise NotImplementedError
-
-    def _is_idle(self) -> bool:
-        """Tell whether the member holds no record or partition that a new leader could give to others."""
-        raise NotImplementedError
-
-    def _check_readers(self, now: float) -> None:
-        """Leave the group if the application can no longer read from this member."""
-        raise NotImplementedError
-
-    def _wake(self) -> None:
-        """Wake the tasks that wait for records, for confirmations or for the end of the stream."""
-        raise NotImplementedError
+        while True:
+            response = await call.read()
+            if not isinstance(response, bus_pb2.SubscribeResponse):
+                if self.core.phase is Phase.LEAVING:
+                    return
+                raise UnavailableError("the broker ended the subscription")
+            self._heard = now = self.loop.time()
+            if self._stood_still(now) and not response.HasField("heartbeat"):
+                await self._check_leader()
+                self._turned = self.loop.time()
+            kind = self.hear(response)
+            if kind == "assignment":
+                backoff.reset()
+                self._flush.set()
+            elif kind == "delivery" and not self.core.credits.granted:
+                # Send the credits that the broker awaits before the next read, which costs 5% of a round
+                # trip.
+                await asyncio.sleep(0)  # The application runs.
+                await asyncio.sleep(0)  # The writing task runs.
 
     # -- the connection -------------------------------------------------------------
 
-    def _begin(self) -> asyncio.Task[None]:
-        runner = self._loop.create_task(self._run())
-        runner.add_done_callback(self._stopped)
-        return runner
-
-    def _connected(self, call: Stream, backoff: Backoff) -> None:
-        if self._stream is not call:
-            self._stream = call
-            backoff.reset()
-
     async def _run(self) -> None:
-        backoff = self._connection.backoff()
+        backoff = self.connection.backoff()
         give_up: float | None = None
         has_joined = False
-        patience = self._timeout if self._give_up_after is None else min(self._timeout, self._give_up_after)
+        patience = self.timeout if self._give_up_after is None else min(self.timeout, self._give_up_after)
         while True:
-            began = self._loop.time()
+            began = self.loop.time()
             try:
                 await self._check_cluster(patience)
-                endpoint = await self._connection.leader_to_subscribe(patience)
+                endpoint = await self.connection.leader_to_subscribe(patience)
                 await self._serve(endpoint, backoff)
                 return  # The member has left its group.
             except HoldfastError as failed:
                 error = failed.copy()  # The copy has no traceback that would keep the call alive.
-            if self._stream is not None:
-                began, give_up, has_joined = self._loop.time(), None, True
-                self._lease_clock.pulse(is_last=True)
-            self._stream = None
-            self._disconnected()
+            if self.core.is_assigned:
+                began, give_up, has_joined = self.loop.time(), None, True
+                self.core.leases.pulse(is_last=True)
+            self.core.disconnected()
             try:
-                if not error.retriable and await self._recover(error):
+                if not error.retriable and await self.recover(error):
                     continue
             except HoldfastError as failed:
                 error = failed.copy()
             if give_up is None and self._give_up_after is not None:
                 give_up = began + self._give_up_after
             is_bug = has_joined and isinstance(error, InternalError)
-            if not (error.retriable or is_bug) or (give_up is not None and self._loop.time() >= give_up):
-                self._fail(error)
+            if not (error.retriable or is_bug) or (give_up is not None and self.loop.time() >= give_up):
+                self.end(error)
                 return
-            self._tell(Disconnected(error))
+            self.tell(Disconnected(error))
             if is_bug:
                 logger.warning("a member's stream to %s has failed; it joins again: %s", self._server, error)
             await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
 
     async def _check_cluster(self, timeout: float) -> None:
         """Check that the cluster can serve this stream, before each attempt to connect."""
-
-    async def _recover(self, error: HoldfastError) -> bool:
-        """Try to remove the cause of an error that is not retriable, and tell whether to connect again."""
-        return False
+        if self.core.view.definition is None:
+            await check_filter_level(self.connection, self.core.hello.definition, timeout)
 
     async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
         """Consume records over one call until it fails, or ``_read`` returns.
@@ -163,23 +208,25 @@ class GroupStream:
         Raises:
             HoldfastError: the call failed.
         """
-        history = self._connection.history
-        if self._history_changes != history.changes:
-            self._history_changes = history.changes
-            self._start_afresh()
-        self._history_id = history.id
-        self._term = self._connection.term
+        history = self.connection.history
+        if self.history_changes != history.changes:
+            self.history_changes = history.changes
+            self._first_protocol.partitions.clear()
+            self.core.restored()
+            self.carry_out()
+        self._term = self.connection.term
         self._server = endpoint.address
         stream = endpoint.subscribe()
-        call = self._open(stream, first_protocol=endpoint.first_protocol)
-        self._heard = self._turned = self._loop.time()
-        reading = self._loop.create_task(self._read(call, backoff))
+        self.speaks_first_protocol = self.core.hello.plain and endpoint.first_protocol
+        call = self._first_protocol.over(stream) if self.speaks_first_protocol else stream
+        self._heard = self._turned = self.loop.time()
+        reading = self.loop.create_task(self._read(call, backoff))
         tasks = [
             reading,
-            self._loop.create_task(self._write(call)),
-            self._loop.create_task(self._watch()),
+            self.loop.create_task(self._write(call, history.id)),
+            self.loop.create_task(self._watch()),
         ]
-        self._connection.subscribed_at = endpoint
+        self.connection.subscribed_at = endpoint
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             # Only a read reports why the call failed, so give the reading task a moment.
@@ -199,7 +246,7 @@ class GroupStream:
         except asyncio.InvalidStateError:
             raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
         finally:
-            self._connection.subscribed_at = None  # Later joins must search again: the leader may be gone.
+            self.connection.subscribed_at = None  # Later joins must search again: the leader may be gone.
             await cancel(tasks)
             call.cancel()
 
@@ -207,11 +254,13 @@ class GroupStream:
         unchecked = 0
         while True:
             await asyncio.sleep(_SILENCE_SECONDS)
-            now = self._loop.time()
-            if self._stream is not None:
-                self._lease_clock.pulse()
-            self._check_readers(now)
-            if self._stood_still(now) and self._is_idle() and unchecked < _UNCHECKED_ROUNDS:
+            now = self.loop.time()
+            if self.core.is_assigned:
+                self.core.leases.pulse()
+            self._each_second(now)
+            # An idle member holds no record or partition that a new leader could give to others.
+            is_idle = not (self.core.records.open or self.core.hello.lets_go)
+            if self._stood_still(now) and is_idle and unchecked < _UNCHECKED_ROUNDS:
                 # The leader is checked at the next message anyway. On an overloaded machine, idle members
                 # must not all call their leader again and again.
                 unchecked += 1
@@ -221,7 +270,7 @@ class GroupStream:
                 await self._check_leader()
             elif now - self._heard >= _SILENCE_SECONDS / 2:
                 await self._check_leader(besides=self._server)
-            self._turned, unchecked = self._loop.time(), 0
+            self._turned, unchecked = self.loop.time(), 0
 
     def _stood_still(self, now: float) -> bool:
         """Tell whether the program was suspended, or its event loop blocked.
@@ -240,19 +289,5 @@ class GroupStream:
         Raises:
             NoLeaderError: a newer leader was elected.
         """
-        if await self._connection.newer_leader(self._term, besides=besides):
+        if await self.connection.newer_leader(self._term, besides=besides):
             raise NoLeaderError("the leader has been replaced")
-
-    def _fail(self, error: HoldfastError) -> None:
-        self._failure = error
-        self._wake()
-
-    def _stopped(self, runner: asyncio.Task[None]) -> None:
-        """Fail the stream if its runner crashed, so that the application does not wait forever."""
-        if not runner.cancelled() and (failure := runner.exception()) is not None:
-            logger.error("a subscription stopped unexpectedly", exc_info=failure)
-            self._fail(InternalError(f"the subscription stopped unexpectedly: {failure!r}"))
-
-    def _tell(self, event: SubscriptionEvent) -> None:
-        if self._on_event is not None:
-            self._on_event(event)

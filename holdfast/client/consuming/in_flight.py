@@ -1,78 +1,64 @@
-"""Tracks a member's in-flight records and their outcomes. No I/O, no clock.
-
-A record is *open* from its delivery until the application reports its outcome. After a reconnection, the
-member repeats its unconfirmed outcomes, and claims the records that the application still works on.
-"""
+"""Moves a member's records between the states of ``record_states.py``. No I/O, no clock."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from itertools import groupby, repeat
-from operator import countOf, itemgetter
+from operator import countOf, is_, itemgetter
 from typing import NamedTuple
 
-from holdfast.client.model.error_text import traceback_of
+from holdfast.client.consuming.record_states import (
+    RELEASE,
+    Hold,
+    Nack,
+    Outcome,
+    Partition,
+    Place,
+    Standing,
+    State,
+    Ticket,
+)
+from holdfast.client.consuming.settles import Settles
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
+from holdfast.client.model.events import Lost
 from holdfast.client.model.types import Record
+from holdfast.common.offset_runs import offsets_of, runs_of
+from holdfast.errors import LeaseExpiredError
 from holdfast.v1 import bus_pb2
 
-#: (topic, partition)
-Place = tuple[str, int]
-
-#: These getters return a record's (topic, partition), its partition and its offset.
+#: These getters return a record's (topic, partition), its partition, its offset and its delivery.
 _PLACE = itemgetter(0, 1)
 _PARTITION = itemgetter(1)
 _OFFSET = itemgetter(2)
-
-#: The maximum number of nacks, releases or extensions in one Settle.
-MAX_NACKS = 1_000
-
-#: Brokers keep this many bytes of an error's UTF-8 text.
-MAX_ERROR_BYTES = 200
-
-#: The maximum of acks and offset runs in one message. Brokers accept 16,384 items of all kinds together.
-MAX_ITEMS = 8_192
+_SOURCE = itemgetter(SUBSCRIPTION_FIELD)
 
 #: If a partition has more late acks than this, all are forgotten, and their records are handled again.
 MAX_LATE = 200_000
 
-
-class Nack(NamedTuple):
-    """Holds an outcome that is not an ack."""
-
-    kind: bus_pb2.NackKind
-    delay_ms: int | None = None
-    error: str = ""
-
-
-_RELEASE = Nack(bus_pb2.NACK_KIND_RELEASE)
-
-#: A record's outcome. None means an ack.
-Outcome = Nack | None
+#: In these states a record is *open*: it is leased to this connection, and has no outcome.
+_OPEN = State.BEGUN, State.WAITING
+_AT_WORK = State.BEGUN, State.CLAIMED
+_HELD = *_OPEN, State.CLAIMED
+_UNDECIDED = *_HELD, State.UNCLAIMED
+_CLAIMS = State.CLAIMED, State.DECIDED
+#: With these standings the broker gets the outcome, and decides.
+_REPORTED = _VALID, _BEFORE_SEEK = Standing.VALID, Standing.BEFORE_SEEK
 
 
-class Slot:
-    """Tracks the in-flight records of one assigned partition."""
+class Refused(NamedTuple):
+    """Says that the outcomes of a range of offsets do not count, and why."""
 
-    __slots__ = ("acked", "failed", "fence", "number", "open", "place")
-
-    def __init__(self, number: int, place: Place, fence: int) -> None:
-        self.number = number
-        self.place = place
-        self.fence = fence
-        #: Maps each offset to ``lease << 1``. The low bit is set once the application has taken the record.
-        self.open: dict[int, int] = {}
-        #: The acknowledged offsets that are not sent yet, by lease.
-        self.acked: dict[int, list[int]] = {}
-        #: With ordering by partition, maps the offset of a failed record or dropped delivery to the number of
-        #: the Settle that reports it (0 until sent). Later records are void until that Settle is answered or
-        #: the offset is redelivered, because the broker sent them before it knew of the failure.
-        self.failed: dict[int, int] = {}
+    place: Place
+    first: int
+    last: int
+    standing: Standing
 
 
 class InFlightRecords:
-    """Tracks the in-flight records of one member.
+    """Tracks the records of one member.
 
     Args:
+        tell: takes the news for the application. It must not call back.
         in_order: the group is ordered by partition, so a failure voids the partition's later records.
         claims_work: after a reconnection, claim the records that the application works on. Otherwise they are
             delivered again, unless they are acknowledged first.
@@ -80,560 +66,414 @@ class InFlightRecords:
 
     in_order: bool
 
-    def __init__(self, *, in_order: bool, claims_work: bool = True) -> None:
+    def __init__(
+        self, tell: Callable[[Lost | Refused], None], *, in_order: bool, claims_work: bool = True
+    ) -> None:
+        self._tell = tell
         self.in_order = in_order
         self._claims_work = claims_work
         #: With "at_most_once", records are settled before delivery, and no other member gets them. Such a
-        #: record is open only until the application takes it, survives a reconnection, and has no outcome.
+        #: record has no state. It counts as open until the application takes it, even over a reconnection.
         self.settled_before = False
-        self.slots: dict[int, Slot] = {}
-        self.by_place: dict[Place, Slot] = {}
-        #: The number of delivered records without an outcome.
+        self.partitions: dict[Place, Partition] = {}
+        #: The partitions that are assigned on this connection, by slot.
+        self.slots: dict[int, Partition] = {}
+        self.settles = Settles()
+        #: The number of open records.
         self.open = 0
-        #: Records taken away while the application worked on them: (topic, partition, offset).
-        self.lost: list[tuple[str, int, int]] = []
-        self._nacks: list[tuple[Slot, int, int, Nack]] = []
-        self._releases: list[tuple[Slot, int, int, Nack]] = []
-        self._extensions: list[tuple[Slot, int, int, int]] = []
-        self._number = 0
-        self._told: dict[int, list[tuple[Slot, Sequence[int], Outcome]]] = {}
-        self._held: dict[Place, dict[int, Outcome | bool]] = {}
-        self._kept: dict[Place, set[int]] | None = None
-        #: With ordering by partition, the offsets that an earlier nack voided while their claim was pending.
-        self._dropped: dict[Place, set[int]] = {}
-        #: These offsets were handled, but their lease or connection ended before the ack counted. They are
-        #: acknowledged at once when they are delivered again.
-        self._late: dict[Place, set[int]] = {}
-        #: The unclaimed offsets that the application was working on when a connection broke.
-        self._unclaimed: dict[Place, set[int]] = {}
-        self._seek_generations: dict[Place, int] = {}
-        #: These offsets were in flight during a seek, and have not been delivered since. A new leader would
-        #: let their claims (lease 0) settle them, ahead of the earlier records that the seek brings back.
-        self._before_seek: dict[Place, set[int]] = {}
+        #: The number of the last delivery: so far, before the last restore, and before the last change of
+        #: this connection's assignment, which may have come from a seek.
+        self._number = self._restored_at = self._reassigned_at = 0
+
+    def judge(self, record: Record) -> tuple[Standing, Partition | None, Hold | None]:
+        """Tell whether the delivery of a record still counts, and find its partition and state.
+
+        Every outcome, extension and transaction passes this test.
+        """
+        partition = self.partitions.get(record[:2])
+        hold = None if partition is None else partition.records.get(record[2])
+        number = self.number_of(record, hold)
+        if number <= self._restored_at and not self.settled_before:
+            return Standing.BEFORE_RESTORE, partition, hold
+        if partition is None or hold is None or hold.state not in _UNDECIDED:
+            return Standing.OVER, partition, hold
+        if number < hold.since:
+            return Standing.SUPERSEDED, partition, hold
+        return _BEFORE_SEEK if partition.predates_seek(hold.ticket) else _VALID, partition, hold
+
+    def number_of(self, record: Record, hold: Hold | None) -> int:
+        """Return the number of a record's delivery. A copy without one belongs to the last delivery."""
+        if type(source := record[SUBSCRIPTION_FIELD]) is Delivery and source.issuer is self:
+            return source.number
+        times = () if hold is None else hold.ticket.append_times
+        if self._restored_at and not any(record.append_time_us in batch for batch in times):
+            return self._restored_at
+        return self._number + 1
+
+    def _remove(self, partition: Partition, offset: int) -> Hold:
+        hold = partition.records.pop(offset)
+        self.open -= hold.state in _OPEN
+        return hold
+
+    def _lose(self, partition: Partition, states: Container[State], first: int = 0) -> None:
+        """Take the records in these states away from an offset on, and tell who works on them."""
+        for offset in [at for at, hold in partition.records.items() if at >= first and hold.state in states]:
+            if self._remove(partition, offset).state in _AT_WORK:
+                self._tell(Lost(*partition.place, offset))
 
     # -- from the broker --------------------------------------------------------------
 
-    def deliver(self, slot_number: int, lease: int, offsets: Sequence[int]) -> Slot | None:
-        """Note a delivery and return its slot; None if it is void and must be dropped."""
-        slot = self.slots.get(slot_number)
-        if slot is None or (slot.failed and self._is_void(slot, lease, offsets)):
+    def number(self, lease: int) -> tuple[Hold, Hold]:
+        """Number the next delivery, and return the states WAITING and BEGUN that its records share."""
+        self._number += 1
+        ticket = Ticket(self._number, lease)
+        return Hold(State.WAITING, ticket, self._number), Hold(State.BEGUN, ticket, self._number)
+
+    def deliver(self, slot: int, waiting: Hold, offsets: Sequence[int]) -> Partition | None:
+        """Note delivered records and return their partition; None if they are void and must be dropped."""
+        partition = self.slots.get(slot)
+        if partition is None or (partition.failed and self._is_void(partition, waiting.ticket, offsets)):
             return None
-        if self.settled_before:
-            self.open += len(offsets)
-        else:
-            before = len(slot.open)
-            self.take_away(slot, offsets)
-            if self._late:
-                offsets = self.ack_late(slot, lease, offsets)
-            if self._unclaimed:
-                self._unclaimed.get(slot.place, set()).difference_update(offsets)
-            if self._before_seek:
-                self._before_seek.get(slot.place, set()).difference_update(offsets)
-            slot.open.update(zip(offsets, repeat(lease << 1)))
-            self.open += len(slot.open) - before
-        return slot
+        if not self.settled_before:
+            if self.in_order and offsets[0] < partition.end:
+                self.take_away(partition, offsets[0])
+            partition.end = offsets[-1] + 1
+            if not partition.records.keys().isdisjoint(offsets):
+                for offset in offsets:
+                    self._deliver_again(partition, offset, waiting)
+                return partition
+            partition.records.update(zip(offsets, repeat(waiting)))
+        self.open += len(offsets)
+        return partition
 
-    def ack_late(self, slot: Slot, lease: int, offsets: Sequence[int]) -> Sequence[int]:
-        """Acknowledge the offsets that were handled under an earlier lease; return the others."""
-        late = self._late.get(slot.place, set())
-        handled = late.intersection(offsets)
-        if not handled:
-            return offsets
-        late -= handled
-        if not late:
-            del self._late[slot.place]
-        slot.acked.setdefault(lease, []).extend(handled)
-        return [offset for offset in offsets if offset not in handled]
+    def take_away(self, partition: Partition, first: int) -> None:
+        """Drop the open records of an ordered partition that the broker delivers again from an offset on."""
+        self._lose(partition, _OPEN, first)
 
-    def _note_late(self, place: Place, offsets: Iterable[int]) -> None:
-        late = self._late.setdefault(place, set())
-        late.update(set(offsets) - self._before_seek.get(place, set()))
-        if not late or len(late) > MAX_LATE:
-            del self._late[place]
-
-    def take_away(self, slot: Slot, offsets: Sequence[int]) -> None:
-        """End the earlier deliveries of records that are delivered again after their lease expired.
-
-        With ordering by partition, all later records are dropped too. The broker redelivers them, and they
-        would otherwise be handled out of order.
-        """
-        if self.in_order:
-            # Deliveries come in order, so the last one is the highest.
-            if next(reversed(slot.open), -1) < offsets[0]:
+    def _deliver_again(self, partition: Partition, offset: int, waiting: Hold) -> None:
+        if offset in partition.records:
+            earlier = self._remove(partition, offset)
+            if earlier.state is State.LATE:
+                self.ack_late(partition, waiting.ticket, offset)
                 return
-            void = [offset for offset in slot.open if offset >= offsets[0]]
-        elif slot.open.keys().isdisjoint(offsets):
-            return
-        else:
-            void = [offset for offset in offsets if offset in slot.open]
-        for offset in void:
-            if slot.open.pop(offset) & 1:
-                # The application holds the earlier delivery, which it can no longer settle.
-                self.lost.append((*slot.place, offset))
+            if earlier.state is State.BEGUN:
+                self._tell(Lost(*partition.place, offset))
+            elif earlier.state is State.UNCLAIMED:
+                # An outcome of the copy that the application has kept still counts.
+                waiting = Hold(State.WAITING, waiting.ticket, earlier.since)
+        partition.records[offset] = waiting
+        self.open += 1
 
-    def _is_void(self, slot: Slot, lease: int, offsets: Sequence[int]) -> bool:
+    def ack_late(self, partition: Partition, ticket: Ticket, offset: int) -> None:
+        """Acknowledge a record that was handled under an earlier lease."""
+        self.settles.ack(partition, ticket, (offset,))
+
+    def _note_late(self, partition: Partition, ticket: Ticket, offsets: Iterable[int]) -> None:
+        """Remember acks that did not count, unless a seek has asked for their records again."""
+        if not partition.predates_seek(ticket):
+            late = Hold(State.LATE, ticket, ticket.number)
+            for offset in offsets:
+                partition.records.setdefault(offset, late)
+
+    def _is_void(self, partition: Partition, ticket: Ticket, offsets: Sequence[int]) -> bool:
         """Tell whether a delivery lies behind a failed record, and release it if so.
 
         Answers to later Settles do not end this state. Between two Settles the broker may have redelivered
         the voided records, and the member would drop those but accept the records after them.
         """
-        first = min(slot.failed)
+        first = min(partition.failed)
         if offsets[0] > first:
             # The release causes a redelivery even if the broker considers this delivery valid.
-            self._releases.append((slot, lease, offsets[0], _RELEASE))
-            slot.failed[offsets[0]] = 0
+            partition.failed[offsets[0]] = self.settles.nack(partition, ticket, offsets[0], RELEASE)
             return True
         if offsets[-1] >= first:
-            slot.failed.clear()  # The failed record is back, so later deliveries are valid again.
+            partition.failed.clear()  # The failed record is back, so later deliveries are valid again.
         return False
 
-    def places_of(self, numbers: Iterable[int]) -> dict[int, Place]:
-        """Map slot numbers to partitions: the current slots, and former ones that these Settles named."""
-        slots = (slot for number in numbers for slot, _, _ in self._told.get(number, ()))
-        return {slot.number: slot.place for slot in (*self.slots.values(), *slots)}
+    def answered(self, settled: bus_pb2.Settled) -> list[tuple[Place, bus_pb2.Refusal]]:
+        """Forget the Settles that the broker has answered, and return its refusals with their partitions."""
+        numbers = settled.number, *settled.also
+        reports = [each for number in numbers for each in self.settles.unanswered.pop(number, ())]
+        for report in reports:
+            partition = self.slots.get(report.slot) if report.outcome else None
+            if partition is not None and partition.failed.get(report.offsets[0]) is report:
+                del partition.failed[report.offsets[0]]
+        if not settled.refusals:
+            return []
+        for refusal in settled.refusals:
+            partition = self.slots.get(refusal.slot)
+            if partition is None or refusal.error.reason != LeaseExpiredError.reason:
+                continue
+            refused = range(refusal.first_offset, refusal.last_offset + 1)
+            for _, slot, ticket, offsets, outcome in reports:
+                if slot == refusal.slot and outcome is None and ticket.number > self._reassigned_at:
+                    self._note_late(partition, ticket, [at for at in offsets if at in refused])
+            if len(partition.records) > MAX_LATE + self.open:
+                self._lose(partition, (State.LATE,))
+        # A refusal of another slot is for an extension of a record that was already reported as lost.
+        places = {each.slot: each.place for each in reports} | {n: it.place for n, it in self.slots.items()}
+        return [(places[each.slot], each) for each in settled.refusals if each.slot in places]
 
-    def came_late(self, numbers: Iterable[int], slot_number: int, first: int, last: int) -> None:
-        """Remember the acks of these Settles that were refused because the lease had ended."""
-        slot = self.slots.get(slot_number)
-        if slot is None:
-            return
-        for number in numbers:
-            for told_slot, offsets, outcome in self._told.get(number, ()):
-                if told_slot is slot and outcome is None:
-                    self._note_late(slot.place, [offset for offset in offsets if first <= offset <= last])
+    def assign(
+        self, parts: Sequence[bus_pb2.AssignedPartition], kept: Iterable[bus_pb2.Holding] | None = None
+    ) -> None:
+        """Replace the member's slots with a new assignment; records of removed slots are lost.
 
-    def settled(self, number: int) -> None:
-        """Forget a Settle that the broker has answered: it is durable, except for its refusals."""
-        self._told.pop(number, None)
-        for slot in self.slots.values():
-            if slot.failed:
-                slot.failed = {at: said for at, said in slot.failed.items() if said != number}
+        Args:
+            kept: the claims that the broker has granted, if this is the first assignment of a connection.
+        """
+        wanted = {part.slot for part in parts}
+        self.settles.keep_only(wanted)
+        for slot in [slot for slot in self.slots if slot not in wanted]:
+            partition = self.slots.pop(slot)
+            self._lose(partition, _OPEN)
+            partition.slot, partition.failed = 0, {}
+        for part in parts:
+            place = part.topic, part.partition
+            partition = self.slots[part.slot] = self.partitions.setdefault(place, Partition(place))
+            has_moved = partition.seek_generation not in (None, part.seek_generation)
+            partition.slot, partition.fence = part.slot, part.fence
+            partition.seek_generation = part.seek_generation
+            if has_moved:
+                partition.sought_at = self._number
+            if has_moved or kept is None:
+                # Any change of the assignment may come from a seek, whose records must be handled again.
+                self._lose(partition, (State.LATE,))
+        self._reassigned_at = self._number if kept is None else 0
+        if kept is not None:
+            granted = {(each.topic, each.partition): set(offsets_of(each.base, each.runs)) for each in kept}
+            for place, partition in self.partitions.items():
+                self._take_up(partition, granted.get(place, ()) if partition.slot else ())
+        self.partitions = {partition.place: partition for partition in self.slots.values()}
 
-    def assign(self, parts: Iterable[bus_pb2.AssignedPartition]) -> None:
-        """Replace the member's slots with a new assignment; records of removed slots are lost."""
-        wanted = {part.slot: part for part in parts}
-        for number in [number for number in self.slots if number not in wanted]:
-            self._close(self.slots.pop(number))
-        self.by_place = {slot.place: slot for slot in self.slots.values()}
-        for number, part in wanted.items():
-            if number not in self.slots:
-                slot = Slot(number, (part.topic, part.partition), part.fence)
-                self.slots[number] = self.by_place[slot.place] = slot
-            else:
-                self.slots[number].fence = part.fence
-            if self._seek_generations.get((part.topic, part.partition)) not in (None, part.seek_generation):
-                self._note_seek(self.slots[number])
-        self._seek_generations = {self.slots[n].place: part.seek_generation for n, part in wanted.items()}
-        self._before_seek = {place: old for place, old in self._before_seek.items() if place in self.by_place}
-        if self._kept is not None:
-            self._take_up(self._kept)
-            self._kept = None
-        else:
-            # The assignment may come from a seek, whose records must be handled again.
-            self._late.clear()
-        for place in [place for place in (*self._late, *self._unclaimed) if place not in self.by_place]:
-            self._late.pop(place, None)
-            self._unclaimed.pop(place, None)
-
-    def _note_seek(self, slot: Slot) -> None:
-        """Remember the unconfirmed records of a partition that a seek has moved."""
-        sent = [offsets for said in self._told.values() for of, offsets, _ in said if of is slot]
-        claimed = self._held.get(slot.place, {})
-        self._before_seek[slot.place] = set(slot.open).union(claimed, *sent, *slot.acked.values())
-        self._late.pop(slot.place, None)
+    def _take_up(self, partition: Partition, granted: Container[int]) -> None:
+        """Continue with the claims that the broker has granted, and end the others."""
+        nacks, dropped = [], []
+        for offset, hold in list(partition.records.items()):
+            if hold.state is State.CLAIMED and offset in granted:
+                partition.records[offset] = Hold(State.BEGUN, hold.ticket, hold.since)
+                self.open += 1
+            elif hold.state in (*_CLAIMS, State.DROPPED):
+                del partition.records[offset]
+                if hold.state is State.CLAIMED:
+                    self._tell(Lost(*partition.place, offset))
+                elif offset in granted and hold.state is State.DROPPED:
+                    dropped.append((hold.ticket, offset))
+                elif offset in granted and hold.outcome:
+                    nacks.append((hold.ticket, offset, hold.outcome))
+                elif offset in granted:
+                    self.settles.ack(partition, hold.ticket, (offset,))
+                elif hold.state is State.DECIDED and not hold.outcome:
+                    self._note_late(partition, hold.ticket, (offset,))
+        for ticket, offset, nack in nacks:
+            self._nack(partition, ticket, offset, nack)
+        if dropped and not any(offset < dropped[0][1] for offset in partition.failed):
+            # Without an earlier nack the broker keeps them leased, and delivers the records after them.
+            self._nack(partition, *dropped[0], RELEASE)
 
     def disconnect(self) -> list[bus_pb2.Holding]:
         """Drop the state of a lost connection, and return the records that the next one claims."""
-        held: dict[Place, dict[int, Outcome | bool]] = {}
-        for place, offsets in self._held.items():
-            held.setdefault(place, {}).update(offsets)  # The last connection's claims were never answered.
-        for said in self._told.values():
-            for slot, told, outcome in said:
-                held.setdefault(slot.place, {}).update(dict.fromkeys(told, outcome))
-        for slot in self.slots.values():
-            mine = held.setdefault(slot.place, {})
-            for acked in slot.acked.values():
-                mine.update(dict.fromkeys(acked, None))
-            begun = [offset for offset, value in slot.open.items() if value & 1]
-            if self._claims_work:
-                mine.update(dict.fromkeys(begun, True))
-            elif begun:
-                self._unclaimed.setdefault(slot.place, set()).update(begun)
-        for slot, _, offset, nack in (*self._nacks, *self._releases):
-            held.setdefault(slot.place, {})[offset] = nack
-        self._held = {place: offsets for place, offsets in held.items() if offsets}
-        for slot in self.slots.values():
-            slot.open.clear()
+        at_work = State.CLAIMED if self._claims_work else State.UNCLAIMED
+        for partition in self.partitions.values():
+            self._lose(partition, (State.WAITING, State.DROPPED))
+            partition.slot, partition.failed = 0, {}
+            for offset, hold in partition.records.items():
+                if hold.state is State.BEGUN:
+                    partition.records[offset] = Hold(at_work, hold.ticket, hold.since)
+                    self.open -= 1
+                hold.ticket.lease = 0
         self.slots.clear()
-        self.by_place.clear()
-        self._nacks.clear()
-        self._releases.clear()
-        self._extensions.clear()
-        self._told.clear()
-        self._kept = None
-        self._dropped.clear()
-        if not self.settled_before:
-            self.open = 0
+        for place, _, ticket, offsets, outcome in self.settles.withdraw():
+            records = self.partitions.setdefault(place, Partition(place)).records
+            decided, ticket.lease = Hold(State.DECIDED, ticket, ticket.number, outcome), 0
+            for offset in offsets:
+                if records.get(offset, decided).ticket.number <= ticket.number:
+                    records[offset] = decided
+        for partition in self.partitions.values():
+            partition.records = dict(sorted(partition.records.items()))
         claims = []
-        for (topic, partition), offsets in self._held.items():
-            base, runs = runs_of(sorted(offsets))
-            claims.append(bus_pb2.Holding(topic=topic, partition=partition, base=base, runs=runs))
+        for (topic, number), offsets in self.claims().items():
+            base, runs = runs_of(offsets)
+            claims.append(bus_pb2.Holding(topic=topic, partition=number, base=base, runs=runs))
         return claims
 
-    def forget(self) -> dict[Place, list[int]]:
-        """Drop all records and outcomes, and return the ascending offsets of the unconfirmed outcomes.
+    def claims(self) -> Mapping[Place, list[int]]:
+        """Return the ascending offsets whose claims the broker has not answered."""
+        return {} if self.slots else self._offsets_in(_CLAIMS)
 
-        Records that the application still works on are added to ``lost``.
-        """
-        self.disconnect()
-        held, self._held = self._held, {}
-        self._late.clear()
-        self._unclaimed.clear()
-        dropped = {}
-        for place, outcomes in held.items():
-            self.lost += [(*place, offset) for offset, outcome in outcomes.items() if outcome is True]
-            if told := sorted(offset for offset, outcome in outcomes.items() if outcome is not True):
-                dropped[place] = told
-        return dropped
-
-    def welcome(self, kept: Iterable[bus_pb2.Holding]) -> None:
-        """Note the claims that the broker granted; they take effect with the next assignment."""
-        self._kept = {
-            (claim.topic, claim.partition): set(offsets_of(claim.base, claim.runs)) for claim in kept
+    def _offsets_in(self, states: Container[State]) -> dict[Place, list[int]]:
+        return {
+            place: offsets
+            for place, partition in self.partitions.items()
+            if (offsets := [at for at, hold in partition.records.items() if hold.state in states])
         }
 
-    def _take_up(self, kept: Mapping[Place, set[int]]) -> None:
-        held, self._held = self._held, {}
-        for place, offsets in held.items():
-            slot, mine = self.by_place.get(place), kept.get(place, set())
-            for offset, outcome in offsets.items():
-                if slot is None or offset not in mine:
-                    if outcome is True:
-                        self.lost.append((*place, offset))
-                    elif outcome is None:
-                        self._note_late(place, [offset])
-                elif outcome is True:
-                    slot.open[offset] = 1
-                    self.open += 1
-                elif isinstance(outcome, Nack):
-                    self._nack(slot, 0, offset, outcome)
-                else:
-                    slot.acked.setdefault(0, []).append(offset)
-            dropped = self._dropped.pop(place, set()) & mine
-            if slot is not None and dropped:
-                self._release_dropped(slot, min(dropped))
-
-    def _release_dropped(self, slot: Slot, first: int) -> None:
-        """Release the dropped records from ``first`` on, unless the broker gets a nack before them."""
-        if not slot.failed or min(slot.failed) > first:
-            # Otherwise the broker treats them as in flight, and delivers the records after them.
-            self._nack(slot, 0, first, _RELEASE)
-
-    def _close(self, slot: Slot) -> None:
-        for offset, value in slot.open.items():
-            self.open -= 1
-            if value & 1:
-                self.lost.append((*slot.place, offset))
-        # Clearing the slot keeps its queued records from being begun.
-        slot.open.clear()
-        self._nacks = [item for item in self._nacks if item[0] is not slot]
-        self._releases = [item for item in self._releases if item[0] is not slot]
-        self._extensions = [item for item in self._extensions if item[0] is not slot]
+    def forget(self) -> None:
+        """Drop all records and outcomes, because the cluster was restored."""
+        self.disconnect()
+        for partition in self.partitions.values():
+            self._lose(partition, (State.CLAIMED,))
+        for place, offsets in self._offsets_in((State.DECIDED,)).items():
+            self._tell(Refused(place, offsets[0], offsets[-1], Standing.BEFORE_RESTORE))
+        self.partitions, self._restored_at = {}, self._number
 
     # -- from the application -----------------------------------------------------------
 
-    def begin(self, slot: Slot, offset: int, lease: int) -> bool:
-        """Mark a record as taken by the application; return False if it is no longer this member's.
-
-        Also False under an outdated lease: a record that was given back and delivered again is taken from
-        the later delivery, in its order.
-        """
+    def begin(self, partition: Partition, offset: int, begun: Hold) -> bool:
+        """Mark a record as taken by the application; return False if this delivery of it has ended."""
         if self.settled_before:
             self.open -= 1
             return True
-        value = slot.open.get(offset)
-        if value is None or value >> 1 != lease:
+        hold = partition.records.get(offset)
+        if hold is None or hold.ticket is not begun.ticket or hold.state is not State.WAITING:
             return False
-        slot.open[offset] = value | 1
+        is_shared = hold.since == begun.since
+        partition.records[offset] = begun if is_shared else Hold(State.BEGUN, hold.ticket, hold.since)
         return True
 
-    def begin_all(self, slot: Slot, offsets: Sequence[int], lease: int) -> bool:
-        """Mark records of one delivery as taken; mark none and return False if any is gone."""
+    def begin_all(self, partition: Partition, offsets: Sequence[int], waiting: Hold, begun: Hold) -> bool:
+        """Mark records of one delivery as taken; mark none and return False if any needs its own check."""
         if self.settled_before:
             self.open -= len(offsets)
-            return True
-        value, held = lease << 1, slot.open
-        if countOf(map(held.get, offsets), value) < len(offsets):
+        elif countOf(map(partition.records.get, offsets), waiting) < len(offsets):
             return False
-        held.update(zip(offsets, repeat(value | 1)))
+        else:
+            partition.records.update(zip(offsets, repeat(begun)))
         return True
 
-    def ack(self, topic: str, partition: int, offset: int) -> bool:
-        """Acknowledge a record; return False if that changes nothing."""
-        slot = self.by_place.get((topic, partition))
-        value = None if slot is None else slot.open.pop(offset, None)
-        if slot is None or value is None:
-            if self._unclaimed:
-                self._ack_unclaimed((topic, partition), offset)
-            return self._say_later((topic, partition), offset, None)
-        self.open -= 1
-        acked = slot.acked.get(value >> 1)
-        if acked is None:
-            slot.acked[value >> 1] = [offset]
+    def _accepts(self, record: Record, standing: Standing) -> bool:
+        """Tell whether a call for a record counts. Tell the application if a later delivery is the reason."""
+        if standing not in _REPORTED and standing is not Standing.OVER:
+            self._tell(Refused(record[:2], record.offset, record.offset, standing))
+        return standing in _REPORTED
+
+    def report(self, record: Record, outcome: Outcome) -> bool:
+        """Take a record's outcome; return False if that changes nothing."""
+        standing, partition, hold = self.judge(record)
+        if not self._accepts(record, standing) or partition is None or hold is None:
+            return False
+        if outcome is None:
+            self._ack(partition, hold, [record[2]])
+        elif hold.state is State.CLAIMED:
+            partition.records[record.offset] = Hold(State.DECIDED, hold.ticket, hold.since, outcome)
+            for offset, later in partition.records.items() if self.in_order else ():
+                if offset > record.offset and later.state is State.CLAIMED:
+                    partition.records[offset] = Hold(State.DROPPED, later.ticket, later.since)
+                    self._tell(Lost(*partition.place, offset))
+        elif hold.state in _OPEN:
+            self._nack(partition, self._remove(partition, record.offset).ticket, record.offset, outcome)
+        return hold.state is not State.UNCLAIMED
+
+    def _ack(self, partition: Partition, hold: Hold, offsets: list[int]) -> None:
+        """Acknowledge records that share a state."""
+        records = partition.records
+        if hold.state is State.CLAIMED:
+            records.update(zip(offsets, repeat(Hold(State.DECIDED, hold.ticket, hold.since))))
+            return
+        count = countOf(map(records.pop, offsets, repeat(None)), hold)
+        if hold.state is State.UNCLAIMED:
+            self._note_late(partition, hold.ticket, offsets)
         else:
-            acked.append(offset)
-        return True
+            self.open -= count
+            self.settles.ack(partition, hold.ticket, offsets if count == len(offsets) else set(offsets))
+
+    def _nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Nack) -> None:
+        report = self.settles.nack(partition, ticket, offset, nack)
+        if self.in_order:
+            self._lose(partition, _OPEN, offset + 1)
+            partition.failed[offset] = report
 
     def ack_all(self, records: Iterable[Record]) -> None:
-        """Acknowledge each partition's records together, in the order in which they were handled."""
+        """Acknowledge records. Those that share a partition, a delivery and a state are judged once."""
         # A handler alternates between partitions. The sort is stable, so each partition keeps its order.
-        for place, some in groupby(sorted(records, key=_PARTITION), _PLACE):
+        for _, group in groupby(sorted(records, key=_PARTITION), _PLACE):
+            some = list(group)
             offsets = list(map(_OFFSET, some))
-            slot = self.by_place.get(place)
-            values = [] if slot is None else list(map(slot.open.pop, offsets, repeat(None)))
-            if slot is not None and values[0] is not None and countOf(values, values[0]) == len(offsets):
-                self.open -= len(offsets)
-                slot.acked.setdefault(values[0] >> 1, []).extend(offsets)
-                continue
-            for offset, value in zip(offsets, values or repeat(None), strict=False):
-                if slot is not None and value is not None:
-                    slot.open[offset] = value
-                self.ack(place[0], place[1], offset)
+            standing, partition, hold = self.judge(some[0])
+            if (
+                standing is _VALID
+                and partition is not None
+                and hold is not None
+                and countOf(map(partition.records.get, offsets), hold) == len(some)
+                and all(map(is_, map(_SOURCE, some), repeat(_SOURCE(some[0]))))
+            ):
+                self._ack(partition, hold, offsets)
+            else:
+                for record in some:
+                    self.report(record, None)
 
-    def _ack_unclaimed(self, place: Place, offset: int) -> None:
-        """Remember the ack of an earlier connection's record, so that it is not handled again."""
-        unclaimed = self._unclaimed.get(place, set())
-        if offset in unclaimed:
-            unclaimed.discard(offset)
-            self._note_late(place, [offset])
-
-    def ack_through(
-        self, topic: str, partition: int, offset: int, came_later: Callable[[int], bool] = lambda _: False
-    ) -> int:
+    def ack_through(self, record: Record) -> int:
         """Acknowledge a partition's records up to and including this one; return their number.
 
-        Args:
-            came_later: tells whether an offset was delivered after this record. Such an offset is included
-                only if the application has begun it and still holds this record.
+        An earlier record that was delivered after this one is included only if the application has begun it
+        and still holds this record.
         """
-        slot = self.by_place.get((topic, partition))
-        if slot is None:
-            held = self._held.get((topic, partition), {})
-            claimed = [at for at in held if at <= offset and (held.get(offset) is True or not came_later(at))]
-            return sum(self._say_later((topic, partition), at, None) for at in claimed)
-        # Deliveries come in order, so the first ones are the lowest.
-        done, is_open = [], offset in slot.open
-        for open_offset, value in slot.open.items():
-            if open_offset > offset:
-                break
-            if (is_open and value & 1) or not came_later(open_offset):
-                done.append(open_offset)
-        for open_offset in done:
-            slot.acked.setdefault(slot.open.pop(open_offset) >> 1, []).append(open_offset)
-        self.open -= len(done)
+        standing, partition, own = self.judge(record)
+        is_held = self._accepts(record, standing)
+        if partition is None or not (is_held or standing is Standing.OVER):
+            return 0
+        number, done = self.number_of(record, own), []
+        for offset, hold in partition.records.items():
+            if hold.state in _HELD:
+                if offset > record.offset:
+                    break
+                if hold.since <= number or (is_held and hold.state in _AT_WORK):
+                    done.append(offset)
+        for hold, offsets in groupby(done, partition.records.__getitem__):
+            self._ack(partition, hold, list(offsets))
         return len(done)
 
-    def nack(self, topic: str, partition: int, offset: int, nack: Nack) -> bool:
-        """Queue a record's nack; return False if the record is no longer this member's."""
-        slot = self.by_place.get((topic, partition))
-        value = None if slot is None else slot.open.pop(offset, None)
-        if slot is None or value is None:
-            return self._say_later((topic, partition), offset, nack)
-        self.open -= 1
-        self._nack(slot, value >> 1, offset, nack)
-        return True
-
-    def _say_later(self, place: Place, offset: int, outcome: Outcome) -> bool:
-        """Keep a claimed record's outcome until the claim is answered; return False if none is awaited."""
-        claimed = self._held.get(place, {})
-        if claimed.get(offset) is not True:
+    def extend(self, record: Record, by_ms: int) -> bool:
+        """Extend a record's lease to ``by_ms`` from now; return False if this connection holds none."""
+        standing, partition, hold = self.judge(record)
+        if not self._accepts(record, standing) or not partition or not hold or hold.state not in _OPEN:
             return False
-        claimed[offset] = outcome
-        if outcome is not None and self.in_order:
-            for behind in [at for at, what in claimed.items() if at > offset and what is True]:
-                del claimed[behind]
-                self._dropped.setdefault(place, set()).add(behind)
-                self.lost.append((*place, behind))
+        self.settles.extend(partition, hold.ticket, record.offset, by_ms)
         return True
 
-    def _nack(self, slot: Slot, lease: int, offset: int, nack: Nack) -> None:
-        released = nack.kind == bus_pb2.NACK_KIND_RELEASE
-        (self._releases if released else self._nacks).append((slot, lease, offset, nack))
-        if self.in_order:
-            for behind in [other for other in slot.open if other > offset]:
-                self.open -= 1
-                if slot.open.pop(behind) & 1:
-                    self.lost.append((*slot.place, behind))
-            slot.failed[offset] = 0  # `_numbered` fills in the Settle's number.
-
-    def extend(self, topic: str, partition: int, offset: int, by_ms: int) -> bool:
-        """Extend a record's lease to ``by_ms`` from now; return False if it is no longer this member's."""
-        slot = self.by_place.get((topic, partition))
-        value = None if slot is None else slot.open.get(offset)
-        if slot is None or value is None:
-            return False
-        self._extensions.append((slot, value >> 1, offset, by_ms))
-        return True
-
-    def consumed(self, topic: str, partition: int, offset: int) -> None:
-        """Forget a record that a transaction has settled."""
-        slot = self.by_place.get((topic, partition))
-        if slot is not None and slot.open.pop(offset, None) is not None:
-            self.open -= 1
-        elif self._held.get((topic, partition), {}).get(offset) is True:
-            del self._held[topic, partition][offset]
-
-    def lease(self, topic: str, partition: int, offset: int) -> tuple[int, int] | None:
-        """Return the slot and the lease of an open record."""
-        slot = self.by_place.get((topic, partition))
-        value = None if slot is None else slot.open.get(offset)
-        if slot is None or value is None or offset in self._before_seek.get(slot.place, ()):
+    def lease(self, record: Record) -> tuple[int, int] | None:
+        """Return the slot and the lease under which a transaction may consume a record."""
+        standing, partition, hold = self.judge(record)
+        if standing is not _VALID or partition is None or hold is None or hold.state not in _OPEN:
             return None
-        return slot.number, value >> 1
+        return partition.slot, hold.ticket.lease
 
-    def unsettled(self, place: Place) -> Iterable[int]:
-        """Return the offsets of an assigned partition for which an outcome would still count."""
-        return (*self.by_place[place].open, *self._unclaimed.get(place, ()))
+    def consumed(self, record: Record) -> None:
+        """Forget a record that a transaction has settled, even if it was delivered again since."""
+        standing, partition, hold = self.judge(record)
+        if standing is not Standing.BEFORE_RESTORE and partition and hold and hold.state in _HELD:
+            self._remove(partition, record.offset)
 
-    def without_unclaimed(self, slot_number: int, offsets: Sequence[int]) -> Sequence[int]:
-        """Return the offsets except those that the application has kept from a broken connection."""
-        slot = self.slots.get(slot_number)
-        unclaimed = None if slot is None else self._unclaimed.get(slot.place)
-        return [offset for offset in offsets if offset not in unclaimed] if unclaimed else offsets
-
-    def waiting(self) -> Iterator[tuple[Slot, int]]:
-        """Yield the open records that the application has not begun."""
-        for slot in self.slots.values():
-            for offset, value in slot.open.items():
-                if not value & 1:
-                    yield slot, offset
+    def release_waiting(self, slots: Container[int]) -> int:
+        """Release the records of these slots that the application has not begun, and return their number."""
+        count = 0
+        for place, offsets in self._offsets_in((State.WAITING,)).items():
+            if (partition := self.partitions[place]).slot in slots:
+                count += len(offsets)
+                for offset in offsets:
+                    if offset in partition.records:  # In an ordered partition, one release voids the rest.
+                        self._nack(partition, self._remove(partition, offset).ticket, offset, RELEASE)
+        return count
 
     @property
     def unbegun(self) -> int:
         """Return the number of records here that the application has not begun."""
-        return self.open if self.settled_before else sum(1 for _ in self.waiting())
+        if self.settled_before:
+            return self.open
+        return sum(map(len, self._offsets_in((State.WAITING,)).values()))
 
     # -- to the broker --------------------------------------------------------------------
 
     @property
-    def due(self) -> bool:
-        """Tell whether outcomes or extensions wait to be sent."""
-        return self.urgent or any(slot.acked for slot in self.slots.values())
-
-    @property
-    def urgent(self) -> bool:
-        """Tell whether anything other than acks waits to be sent."""
-        return bool(self._nacks or self._releases or self._extensions)
-
-    @property
     def unconfirmed(self) -> bool:
         """Tell whether any outcome or claim is still unconfirmed by the broker."""
-        return bool(self._told) or bool(self._held) or self.due
+        return bool(self.settles.unanswered or self.settles.due or self.claims())
 
     def collect(self, *, even_empty: bool = False) -> list[bus_pb2.Settle]:
-        """Take the pending outcomes as numbered Settles; with ``even_empty`` at least one."""
-        found = []
-        settle = bus_pb2.Settle()
-        told: list[tuple[Slot, Sequence[int], Outcome]] = []
-        items = 0
-        for slot in self.slots.values():
-            if 0 in slot.acked:
-                self._release_claims_before_seek(slot)
-            for lease, acked in slot.acked.items():
-                acked.sort()
-                for offsets, base, runs in _portions(acked):
-                    if items + len(runs) // 2 >= MAX_ITEMS:
-                        found.append(self._numbered(settle, told, []))
-                        settle, told, items = bus_pb2.Settle(), [], 0
-                    settle.acks.add(slot=slot.number, lease=lease, base=base, runs=runs)
-                    told.append((slot, offsets, None))
-                    items += 1 + len(runs) // 2
-            slot.acked = {}
-        extensions, self._extensions = self._extensions[:MAX_NACKS], self._extensions[MAX_NACKS:]
-        for slot, lease, offset, by_ms in extensions:
-            of = bus_pb2.OffsetRuns(slot=slot.number, lease=lease, base=offset, runs=(0, 1))
-            settle.extensions.add(of=of, by_ms=by_ms)
-        nacks, self._nacks = self._nacks[:MAX_NACKS], self._nacks[MAX_NACKS:]
-        if told or nacks or extensions or even_empty:
-            found.append(self._numbered(settle, told, nacks))
-        # Releases get their own Settle, which needs no write and is answered at once. With acks in the same
-        # Settle, the released records could be redelivered before the answer arrives.
-        releases, self._releases = self._releases[:MAX_NACKS], self._releases[MAX_NACKS:]
-        if releases:
-            found.append(self._numbered(bus_pb2.Settle(), [], releases))
-        return found
-
-    def _release_claims_before_seek(self, slot: Slot) -> None:
-        """Replace the acks of claimed records that were delivered before a seek with releases."""
-        for offset in slot.acked.pop(0):
-            if offset in self._before_seek.get(slot.place, ()):
-                self._nack(slot, 0, offset, _RELEASE)
-            else:
-                slot.acked.setdefault(0, []).append(offset)
-
-    def _numbered(
-        self,
-        settle: bus_pb2.Settle,
-        told: list[tuple[Slot, Sequence[int], Outcome]],
-        nacks: list[tuple[Slot, int, int, Nack]],
-    ) -> bus_pb2.Settle:
-        self._number += 1
-        settle.number = self._number
-        for slot, lease, offset, nack in nacks:
-            settle.nacks.add(
-                slot=slot.number,
-                lease=lease,
-                offset=offset,
-                kind=nack.kind,
-                delay_ms=nack.delay_ms,
-                error=_cut(nack.error),
-                traceback=traceback_of(nack.error),
-            )
-            told.append((slot, (offset,), nack))
-            if offset in slot.failed:
-                slot.failed[offset] = self._number
-        self._told[self._number] = told
-        return settle
-
-
-def _cut(error: str) -> str:
-    """Shorten an error to the length that brokers keep, as valid UTF-8, which some file names are not."""
-    return error[:MAX_ERROR_BYTES].encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
-
-
-def _portions(offsets: Sequence[int]) -> Iterator[tuple[Sequence[int], int, list[int]]]:
-    """Split ascending offsets into portions that fit one message, each with its base and runs."""
-    base, runs = runs_of(offsets)
-    if len(runs) // 2 < MAX_ITEMS:
-        yield offsets, base, runs
-        return
-    for at in range(0, len(offsets), MAX_ITEMS - 1):
-        portion = offsets[at : at + MAX_ITEMS - 1]
-        yield portion, *runs_of(portion)
-
-
-def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
-    """Encode ascending offsets as the base and runs of an OffsetRuns."""
-    base = offsets[0]
-    if offsets[-1] - base + 1 == len(offsets):
-        return base, [0, len(offsets)]
-    runs: list[int] = []
-    gap, first, last = 0, base, base
-    for offset in offsets[1:]:
-        if offset != last + 1:
-            runs += (gap, last + 1 - first)
-            gap, first = offset - last - 1, offset
-        last = offset
-    runs += (gap, last + 1 - first)
-    return base, runs
-
-
-def offsets_of(base: int, runs: Sequence[int]) -> list[int]:
-    """List the offsets of an OffsetRuns."""
-    offsets: list[int] = []
-    at = base
-    for gap, length in zip(runs[::2], runs[1::2], strict=False):
-        at += gap
-        offsets += range(at, at + length)
-        at += length
-    return offsets
+        """Take the pending outcomes as Settles. Claimed records from before a seek are released instead."""
+        for key, (_, slot, ticket, offsets, _) in list(self.settles.acks.items()):
+            if not ticket.lease and self.slots[slot].predates_seek(ticket):
+                del self.settles.acks[key]
+                for offset in offsets:
+                    self._nack(self.slots[slot], ticket, offset, RELEASE)
+        return self.settles.collect(even_empty=even_empty)

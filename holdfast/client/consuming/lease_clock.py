@@ -24,7 +24,7 @@ class LeaseClock:
     """
 
     def __init__(self, wall_us: Callable[[], int]) -> None:
-        self._wall_us = wall_us
+        self.wall_us = wall_us
         #: The seconds of silence after which the leader takes records back. With 0, nothing is checked.
         self.timeout = 0.0
         #: A probe or the stream's first message has not been answered yet.
@@ -36,26 +36,26 @@ class LeaseClock:
 
     def is_valid(self) -> bool:
         """Tell whether a record may be begun. Safe to call from any thread."""
-        return self._wall_us() < self._until_us
+        return self.wall_us() < self._until_us
 
     def may_have_expired(self) -> bool:
         """Tell whether the leader may have taken records back without ending the stream."""
-        return self._wall_us() - self._confirmed_us >= self.timeout * 1e6
+        return self.wall_us() - self._confirmed_us >= self.timeout * 1e6
 
     def sent_us(self) -> int:
         """Estimate when the leader sent a message that is read now, which may have waited in a buffer."""
-        return self._wall_us() if self.is_valid() else self._confirmed_us
+        return self.wall_us() if self.is_valid() else self._confirmed_us
 
     def pulse(self, *, is_last: bool = False) -> None:
         """Note that the member runs and has a stream, or with ``is_last`` that it had one until now."""
-        if (now := self._wall_us()) < self._present_until_us:
+        if (now := self.wall_us()) < self._present_until_us:
             self._present_until_us = max(now + AWAY_SECONDS * 1e6, 0 if is_last else self._present_until_us)
         self.set_timeout(self.timeout)
 
     def ask(self, *, is_probe: bool) -> None:
         """Note that a probe, or a stream's first message, is about to be sent."""
         self.is_asking = True
-        self._asked_us = now = self._wall_us()
+        self._asked_us = now = self.wall_us()
         if now >= self._present_until_us:
             self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
             if is_probe:

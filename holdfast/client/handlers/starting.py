@@ -123,7 +123,7 @@ class Starter:
             logger.info("group %s: starting %s on %s", options.group, handler.name, ", ".join(options.topics))
             alone = all(other.options.group == options.group for other in beside)
             setup = GroupSetup(handler, self.make_dead_letter_topic, self.pause, alone=alone, now_us=now_us)
-            connection.on_refusal = setup.recover
+            connection.link.on_refusal = setup.recover
         runner = self.make_runner(
             handler,
             connection,

@@ -15,10 +15,12 @@ SUBSCRIPTION_FIELD: Final = 8
 class Delivery:
     """Holds a member and the number of one of its deliveries, and forwards other attributes to the member."""
 
-    __slots__ = ("_member", "broken_at", "has_backlog", "number", "sent_us")
+    __slots__ = ("_member", "broken_at", "has_backlog", "issuer", "number", "sent_us")
 
-    def __init__(self, member: Any, number: int, sent_us: int = 0) -> None:
+    def __init__(self, member: Any, issuer: object, number: int, sent_us: int = 0) -> None:
         self._member = member
+        #: The number means something only to this object, which has counted the deliveries.
+        self.issuer = issuer
         self.number = number
         self.sent_us = sent_us
         #: More records wait behind a key of this delivery.

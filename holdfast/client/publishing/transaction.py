@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from types import TracebackType
@@ -24,6 +24,7 @@ from holdfast.client.model.types import Ack, Record
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
 from holdfast.client.transport.endpoint import TRANSACT, Method
+from holdfast.common.offset_runs import runs_of
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -497,21 +498,6 @@ def _has_leases(source: object) -> TypeGuard[Leaseholder]:
 
 def _has_places(source: object) -> TypeGuard[Placeholder]:
     return hasattr(source, "fence")
-
-
-def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
-    """Offsets, ascending and at least one, as OffsetRuns has them: base, and gap and length in turn."""
-    runs: list[int] = []
-    end = offsets[0]  # of the run before
-    first = offsets[0]
-    last = first
-    for offset in offsets[1:]:
-        if offset != last + 1:
-            runs += (first - end, last + 1 - first)
-            end, first = last + 1, offset
-        last = offset
-    runs += (first - end, last + 1 - first)
-    return offsets[0], runs
 
 
 def _no_fence(topic: str, partition: int) -> int:

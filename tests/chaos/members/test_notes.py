@@ -29,7 +29,7 @@ class Book:
 
 async def working(*partitions: int) -> tuple[Member, MemberNotes, list[Told]]:
     book, member = Book(), Member()
-    notes = MemberNotes(book, "worker", 1, member, member._loop.time, lambda spot: None)
+    notes = MemberNotes(book, "worker", 1, member, member.link.loop.time, lambda spot: None)
     member.connect(*partitions)
     return member, notes, book.told
 
@@ -67,7 +67,7 @@ async def test_a_member_that_leaves_over_a_broken_stream_has_not_left_in_order(h
     notes = MemberNotes(history, "worker", 1, member, lambda: 10.0, lambda spot: None)
     notes.on_event(Welcomed("worker", ""))
     notes.over(known=True, orderly=True)
-    member._heard = heard
+    member.link._heard = heard
     notes.on_event(Disconnected(UnavailableError("connection reset")))
     (end,) = [event for event in history.events if isinstance(event, SessionOver)]
     assert (end.at, end.orderly) == (pytest.approx(ended, abs=0.001), orderly)
@@ -77,11 +77,11 @@ async def test_a_member_that_leaves_over_a_broken_stream_has_not_left_in_order(h
 async def test_a_silence_is_noted_while_a_member_leaves(answered, silences) -> None:
     history, member, now = History(), Member(), 10.0
     notes = MemberNotes(history, "worker", 1, member, lambda: now, lambda spot: None)
-    member._hear(bus_pb2.SubscribeResponse())
+    member.hear()
     notes.on_event(Welcomed("worker", ""))
     notes.over(known=True, orderly=True)
     now = answered
-    member._hear(bus_pb2.SubscribeResponse())
+    member.hear()
     noted = [event for event in history.events if isinstance(event, Silent)]
     assert [event.at <= 10.0 and answered <= event.until for event in noted] == [True] * silences
 
@@ -92,15 +92,10 @@ async def test_claims_that_are_unanswered_or_refused_are_noted() -> None:
     member.connect(0)
     member.hand(0, 4, 5)
     spots = [(record.topic, 0, record.offset) for record in await member.take(2)]
-    member._handed.disconnect()
-
-    async def write(call: object) -> None:
-        pass
-
-    notes._write = write
-    await notes._begin(None)
-    await notes._begin(None)
-    member._handed.welcome([bus_pb2.Holding(topic=spots[0][0], partition=0, base=5, runs=[0, 1])])
+    member.link.core.records.disconnect()
+    member.greet()
+    member.greet()
+    member.hear(welcome={"kept": [bus_pb2.Holding(topic=spots[0][0], partition=0, base=5, runs=[0, 1])]})
     notes.on_event(Welcomed("worker", ""))
     notes.over(known=True)
     assert [event.held for event in history.events if isinstance(event, Unanswered)] == [spots]
@@ -124,9 +119,9 @@ async def test_a_late_refusal_belongs_to_the_earlier_of_two_acks() -> None:
 async def test_a_silence_goes_on_if_a_stopped_program_wakes_up_during_a_cut() -> None:
     history, member, now = History(), Member(), 10.0
     notes = MemberNotes(history, "worker", 1, member, lambda: now, lambda spot: None)
-    member._hear(bus_pb2.SubscribeResponse())
+    member.hear()
     notes.on_event(Welcomed("worker", ""))
     notes.silent(16.5)
     now = 17.0
-    member._hear(bus_pb2.SubscribeResponse())
+    member.hear()
     assert [event.until for event in history.events if isinstance(event, Silent)] == [17.0]

@@ -33,7 +33,7 @@ async def test_a_call_for_an_earlier_delivery_is_refused(call, ended_by, caplog)
         member.say()
     (second,) = delivered(member, 0)
     getattr(member, call)(first, *CALLS[call])
-    assert not member._handed.due
+    assert not any(each.HasField("settle") for each in member.requests())
     assert [each.error.reason for each in events if isinstance(each, AckRefused)] == ["LEASE_EXPIRED"]
     assert "orders[0]@0 was delivered again" in caplog.text
     assert (member.lease(first), member.lease(second)) == (None, (1, 7))
@@ -78,7 +78,7 @@ async def test_only_unsettled_records_are_remembered():
     (first,), (second,) = delivered(member, 1_000), delivered(member, 1_000)
     for offset in range(1_000):
         delivered(member, offset)[0].ack()
-    assert len(member._deliveries.latest["orders", 0]) < 100
+    assert list(member.link.core.records.partitions["orders", 0].records) == [1_000]
     first.nack()
     assert member.lease(second) is not None
 

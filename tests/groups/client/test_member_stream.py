@@ -46,32 +46,32 @@ async def test_a_member_that_stood_still_does_not_believe_a_leader_that_was_repl
     assignment = bus_pb2.SubscribeResponse(assignment=bus_pb2.Assignment(partitions=parts))
     call.read = AsyncMock(side_effect=[assignment, None])
     connection.newer_leader = AsyncMock(return_value=True)
-    member._connection = connection
-    member._turned = member._loop.time() - 2
+    member.link.connection = connection
+    member.link._turned = member.link.loop.time() - 2
     with pytest.raises(NoLeaderError):
-        await member._read(call, Backoff())
+        await member.link._read(call, Backoff())
     assert told == []
 
 
 async def test_a_member_whose_broker_is_silent_asks_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
     member = Member()
-    member._connection, member._server = Mock(), "silent:1"
-    member._connection.newer_leader = AsyncMock(side_effect=[False, True])
-    member._turned = member._loop.time()
+    member.link.connection, member.link._server = Mock(), "silent:1"
+    member.link.connection.newer_leader = AsyncMock(side_effect=[False, True])
+    member.link._turned = member.link.loop.time()
     with pytest.raises(NoLeaderError):
-        await member._watch()
-    assert [call.kwargs for call in member._connection.newer_leader.await_args_list] == [
+        await member.link._watch()
+    assert [call.kwargs for call in member.link.connection.newer_leader.await_args_list] == [
         {"besides": "silent:1"}
     ] * 2
 
 
 async def test_who_comes_back_says_so() -> None:
     member = Member()
-    assert not member._greeting().start.welcomed
+    assert not member.greet().welcomed
     member.connect(0)
     member.cut()
-    assert member._greeting().start.welcomed
+    assert member.greet().welcomed
 
 
 async def test_an_ack_where_a_transaction_is_needed_leaves_the_record_as_it_was() -> None:
@@ -89,9 +89,9 @@ async def test_it_speaks_as_often_as_it_was_told_last() -> None:
     member = Member()
     member.connect(0)
     member.assign(0, heartbeat_ms=250)
-    assert member._heartbeat_s == 0.25
+    assert member.link.core.view.heartbeat_s == 0.25
     member.assign(0)  # by a broker that says it at first only
-    assert member._heartbeat_s == 0.25
+    assert member.link.core.view.heartbeat_s == 0.25
 
 
 @pytest.mark.parametrize("limit", [0, -1])
@@ -154,7 +154,7 @@ async def test_a_member_says_once_that_somebody_waits_for_its_acks() -> None:
     await asyncio.sleep(0)
     reminder = member.say()
     assert not reminder.may_wait
-    assert list(member._messages()) == []
+    assert member.requests() == []
     member.answer(ack, also=[reminder.number])
     await waiting
 
@@ -166,10 +166,13 @@ async def test_an_idle_member_that_stood_still_spares_its_leader(monkeypatch, re
     member.connect(0)
     if records:
         member.hand(0, *records)
-    member._connection, member._server = Mock(newer_leader=AsyncMock(side_effect=[False, True])), "leader:1"
-    member._turned = member._loop.time() - 2
+    member.link.connection, member.link._server = (
+        Mock(newer_leader=AsyncMock(side_effect=[False, True])),
+        "leader:1",
+    )
+    member.link._turned = member.link.loop.time() - 2
     with pytest.raises(NoLeaderError):
-        await member._watch()
-    assert member._connection.newer_leader.await_args_list[0].kwargs == {"besides": spared}
+        await member.link._watch()
+    assert member.link.connection.newer_leader.await_args_list[0].kwargs == {"besides": spared}
     if not records:
-        assert member._stood_still(member._loop.time()), "its next message is checked"
+        assert member.link._stood_still(member.link.loop.time()), "its next message is checked"

@@ -3,14 +3,14 @@
 import asyncio
 
 import holdfast
-from holdfast.client.consuming.member_stream import MemberStream
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.model.events import Assigned
 from tests.support.brokers import single
 
 
 async def test_idle_members_leave_in_turn_and_send_no_pause(tmp_path, monkeypatch):
     kinds, leaving, at_once = [], [], []
-    send = MemberStream._send
+    send = GroupStream._send
 
     async def watched(member, call, request):
         kinds.append(request.WhichOneof("kind"))
@@ -19,7 +19,7 @@ async def test_idle_members_leave_in_turn_and_send_no_pause(tmp_path, monkeypatc
             at_once.append(sum(not each._runner.done() for each in leaving))
         await send(member, call, request)
 
-    monkeypatch.setattr(MemberStream, "_send", watched)
+    monkeypatch.setattr(GroupStream, "_send", watched)
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
         for number in range(12):
             events = asyncio.Queue()

@@ -89,7 +89,7 @@ async def test_what_is_settled_before_it_comes_needs_no_ack_and_outlives_the_lea
                 async for record in member:
                     seen.append(record.value)
                     if len(seen) == 101:
-                        while member._handed.open < 20:
+                        while member.link.core.records.open < 20:
                             await asyncio.sleep(0.01)
                         await leader.broker.stop()
                         while not any(isinstance(event, Disconnected) for event in events):
@@ -603,7 +603,7 @@ def _take_two_of_ten(address: str) -> None:
         with bus.join("screen", GroupDefinition(topics=["ticks"], semantics="at_most_once")) as member:
             assert [record.value for record in islice(member, 2)] == [b"0", b"1"]
             end = time.monotonic() + PATIENCE
-            while member.subscription._handed.open < 8 and time.monotonic() < end:
+            while member.subscription.link.core.records.open < 8 and time.monotonic() < end:
                 time.sleep(0.01)
 
 

@@ -1,0 +1,53 @@
+"""Decides how many records the broker may send to a member. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from holdfast.client.consuming.in_flight import InFlightRecords
+from holdfast.v1 import bus_pb2
+
+
+@dataclass(slots=True)
+class Credits:
+    """Holds what the application allows, and what the broker was told of it on this connection."""
+
+    #: The maximum number of delivered records that are not settled.
+    max_in_flight: int
+    #: The number of records that may still be taken after ``resume(limit)``. None means no limit.
+    limit: int | None = None
+    paused: bool = False
+    #: An open circuit breaker is the reason for the pause.
+    breaker: bool = False
+    #: The broker may send this many records before it is granted more.
+    granted: int = 0
+    paused_there: bool = False
+
+    def grant(self, records: InFlightRecords) -> int:
+        """Return how many more records the broker may send, and count them as granted."""
+        if self.paused:
+            return 0
+        room = self.max_in_flight - records.open
+        if self.limit is not None:
+            # Buffered records that will never begin, such as those of a broken connection, do not count.
+            room = min(room, self.limit - records.unbegun)
+        more = max(0, room - self.granted)
+        self.granted += more
+        return more
+
+    def pauses(self, *, tells_changes: bool, shrinks: bool) -> Iterator[bus_pb2.PauseRequest]:
+        """Yield the pending requests to pause or resume. Each cancels the credits.
+
+        Args:
+            tells_changes: the broker must learn of the application's pause or resume.
+            shrinks: take surplus credits back, which only a pause can do.
+        """
+        if tells_changes and self.paused_there != self.paused:
+            self.paused_there = self.paused
+            yield bus_pb2.PauseRequest(paused=self.paused, breaker=self.paused and self.breaker)
+            self.granted = 0
+        if shrinks and self.granted > self.max_in_flight:
+            yield bus_pb2.PauseRequest(paused=True)
+            yield bus_pb2.PauseRequest(paused=False)
+            self.granted = 0

@@ -1,0 +1,213 @@
+"""Carries out a member's decisions on an event loop, whatever carries its messages."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from typing import TypeAlias
+
+from holdfast.client.consuming.in_flight import Refused
+from holdfast.client.consuming.member_core import MemberCore, Signal, Warn
+from holdfast.client.consuming.record_states import Standing
+from holdfast.client.model.events import AckRefused, SubscriptionEvent
+from holdfast.client.transport.connection import Connection
+from holdfast.common.log_limit import LogLimit
+from holdfast.errors import (
+    ClosedError,
+    DeadlineExceededError,
+    HistoryChangedError,
+    HoldfastError,
+    InternalError,
+    LeaseExpiredError,
+)
+from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger("holdfast.client.membership")
+
+#: Removes the cause of a refused join, and returns the definition to join with next, or else None.
+OnRefusal: TypeAlias = Callable[[Connection, HoldfastError], Awaitable[bus_pb2.GroupDefinition | None]]
+
+
+class Link(ABC):
+    """Drives a ``MemberCore``. Subclasses move its messages: over a stream, or by the turns of a ``TestBus``.
+
+    Args:
+        timeout: the seconds to wait for brokers, in one search for the leader or for confirmations.
+    """
+
+    #: The leader runs release 0.1, which has no leases.
+    speaks_first_protocol = False
+
+    def __init__(
+        self,
+        connection: Connection,
+        hello: bus_pb2.SubscribeStart,
+        *,
+        max_in_flight: int,
+        queues: bool = False,
+        timeout: float,
+        on_event: Callable[[SubscriptionEvent], object] | None,
+    ) -> None:
+        self.connection = connection
+        wall_us, checks = connection.effects.wall_us, connection.effects.checks_leases
+        self.core = MemberCore(
+            hello, wall_us, max_in_flight=max_in_flight, queues=queues, checks_leases=checks
+        )
+        self.loop = asyncio.get_running_loop()
+        self.timeout = timeout
+        self._on_event = on_event
+        #: This function is called when brokers refuse the member before its first welcome.
+        self.on_refusal: OnRefusal | None = None
+        #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
+        self.history_changes = connection.history.changes
+        #: This error is set if a restore of the cluster dropped outcomes. The next ``settled()`` raises it.
+        self.dropped: HistoryChangedError | None = None
+        self.failure: HoldfastError | None = None
+        self.closed = False
+        #: ``flush_soon`` was called, and need not be called again.
+        self.flush_planned = False
+        self._arrived, self._progress = asyncio.Event(), asyncio.Event()
+        self._warnings = LogLimit(1)
+
+    @abstractmethod
+    def start(self, each_second: Callable[[float], None]) -> None:
+        """Begin to join the group. A link with timers passes the loop's time to ``each_second``."""
+
+    @abstractmethod
+    def flush_soon(self) -> None:
+        """Send the pending requests, perhaps after a wait for more."""
+
+    @abstractmethod
+    def flush_now(self) -> None:
+        """Send the pending requests without waiting for more."""
+
+    @abstractmethod
+    async def leave(self, *, in_turn: bool) -> None:
+        """Wait until the outcomes are durable, and leave, so that other members get the partitions at once.
+
+        Args:
+            in_turn: wait for the client's other leaving members. It is false if the member holds records that
+                others wait for, or would lose at-most-once records while it waits.
+        """
+
+    @abstractmethod
+    async def stop(self) -> None:
+        """End the connection at once, without a Leave."""
+
+    def hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
+        """Pass a message of the broker to the member, and return its kind."""
+        try:
+            return self.core.hear(response)
+        finally:
+            self.carry_out()
+
+    def carry_out(self) -> None:
+        """Carry out the member's decisions in order. The application's callback may cause further ones."""
+        decisions = self.core.decisions
+        while decisions:
+            match decision := decisions.popleft():
+                case Signal.ARRIVED:
+                    self._arrived.set()
+                case Signal.PROGRESS:
+                    self._progress.set()
+                case Signal.FLUSH_SOON:
+                    self.flush_soon()
+                case Signal.FLUSH_NOW:
+                    self.flush_now()
+                case Warn(text, repeats):
+                    if not repeats or self._warnings.allows(self.loop.time()):
+                        logger.warning("%s", text)
+                case Refused():
+                    self.tell(AckRefused(*decision.place, decision.first, decision.last, self._why(decision)))
+                case _:
+                    self.tell(decision)
+
+    def _why(self, refused: Refused) -> HoldfastError:
+        """Return the error for outcomes that do not count, and report it where the application looks."""
+        if refused.standing is Standing.BEFORE_RESTORE:
+            self.dropped = self.connection.history.error(
+                "acks and nacks of earlier records do not count; the group continues from its restored "
+                "position"
+            )
+            return self.dropped
+        error = LeaseExpiredError(
+            f"the record at {refused.place[0]}[{refused.place[1]}]@{refused.first} was delivered again, so a "
+            "call for its earlier delivery does not count; settle the record that came last"
+        )
+        if self._warnings.allows(self.loop.time()):
+            logger.warning("group %s: %s", self.core.hello.group, error)
+        return error
+
+    def tell(self, event: SubscriptionEvent) -> None:
+        """Pass an event to the application."""
+        if self._on_event is not None:
+            self._on_event(event)
+
+    async def more(self) -> bool:
+        """Wait until records may have arrived; return False if the member is closed."""
+        if self.closed or self.failure is not None:
+            # Without this yield, a program that asks in a loop would block all tasks, even its shutdown.
+            await asyncio.sleep(0)
+        if self.failure is not None:
+            raise self.failure
+        if self.closed:
+            return False
+        core = self.core
+        is_due = (
+            self.flush_planned and not core.records.open and core.collects_until(self.loop.time()) is None
+        )
+        if core.ahead.waits() or is_due or not core.leases.is_valid():
+            self.flush_now()
+        self._arrived.clear()
+        await self._arrived.wait()
+        return True
+
+    async def until_confirmed(self, timeout: float | None) -> None:
+        """Wait until the broker has answered all outcomes. Raises the errors of ``Membership.settled``."""
+        self.flush_now()
+        self.core.awaiting += 1
+        try:
+            async with asyncio.timeout(timeout):
+                while self.core.records.unconfirmed:
+                    if self.failure is not None:
+                        raise self.failure
+                    if self.closed:
+                        raise ClosedError("the membership has been closed")
+                    self._progress.clear()
+                    await self._progress.wait()
+        except TimeoutError:
+            raise DeadlineExceededError("acks and nacks did not become durable in time") from None
+        finally:
+            self.core.awaiting -= 1
+        self.carry_out()
+
+    @property
+    def may_recover(self) -> bool:
+        """Tell whether ``recover`` can do anything about a refusal."""
+        return self.on_refusal is not None and self.core.view.definition is None
+
+    async def recover(self, error: HoldfastError) -> bool:
+        """Try to remove the cause of an error that is not retriable, and tell whether to connect again."""
+        if self.on_refusal is None or not self.may_recover:
+            return False
+        self.core.asks_for = self.core.asks_for or self.core.hello.definition
+        self.core.asks_for = await self.on_refusal(self.connection, error)
+        return self.core.asks_for is not None
+
+    def end(self, failure: HoldfastError | None = None) -> None:
+        """Mark the member as failed, or else as closed, and wake the tasks that wait for it."""
+        if failure is None:
+            self.closed = True
+            self.core.clear_queue()
+        else:
+            self.failure = failure
+        self._arrived.set()
+        self._progress.set()
+
+    def check_task(self, task: asyncio.Task[None]) -> None:
+        """Fail the member if a task of its link crashed, so that the application does not wait forever."""
+        if not task.cancelled() and (failure := task.exception()) is not None:
+            logger.error("a subscription stopped unexpectedly", exc_info=failure)
+            self.end(InternalError(f"the subscription stopped unexpectedly: {failure!r}"))

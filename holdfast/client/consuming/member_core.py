@@ -1,0 +1,514 @@
+"""Decides everything that a group's member does. No I/O, no tasks, no timers.
+
+The broker's messages and the application's calls go in. Requests for the broker come out of ``greeting``,
+``requests`` and ``heartbeat``, and everything else out of ``decisions``. A ``Link`` carries both out.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Iterator
+from enum import Enum, IntEnum, auto
+from itertools import islice
+from typing import Any, NamedTuple
+
+from holdfast.client.consuming.credits import Credits
+from holdfast.client.consuming.delivered import Delivered, from_sparse, from_stored
+from holdfast.client.consuming.deliveries import break_run
+from holdfast.client.consuming.fetch_ahead import FetchAhead
+from holdfast.client.consuming.group_view import GroupView
+from holdfast.client.consuming.in_flight import InFlightRecords, Refused
+from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
+from holdfast.client.consuming.record_states import RELEASE, Hold, Nack, Partition
+from holdfast.client.model import events
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
+from holdfast.client.model.types import Record
+from holdfast.client.transport.failures import from_result
+from holdfast.errors import FailedPreconditionError, UnavailableError
+from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger("holdfast.client.member_stream")
+
+#: Outcomes wait this long to be batched while many records are in flight.
+_LINGER_SECONDS = 0.002
+_REPLAY_LINGER_SECONDS = 0.05
+_REASONS = {
+    bus_pb2.PAUSE_REASON_MAX_UNACKED: "max_unacked",
+    bus_pb2.PAUSE_REASON_RETRIES_FULL: "retries_full",
+    bus_pb2.PAUSE_REASON_PARKED: "parked",
+    bus_pb2.PAUSE_REASON_STORAGE: "storage",
+    bus_pb2.PAUSE_REASON_BY_CLIENT: "by_client",
+}
+_LOGGED_NOTICES = (
+    "FILTER_FAILS",
+    "ARCHIVE_UNREADABLE",
+    "DELETION_SKIPPED",
+    "START_REMOVED",
+    "RECORDS_MISSED",
+    "STORAGE_FULL",
+)
+
+
+class Phase(IntEnum):
+    """Says how far a member has come in closing."""
+
+    ACTIVE = auto()
+    #: The member gives new deliveries back, and waits until its outcomes are durable.
+    ENDING = auto()
+    WAITS_TO_LEAVE = auto()
+    LEAVING = auto()
+
+
+class Signal(Enum):
+    """Asks the link to send the pending requests, or to wake the application."""
+
+    FLUSH_NOW = auto()
+    FLUSH_SOON = auto()
+    #: Records may be ready to take.
+    ARRIVED = auto()
+    #: Outcomes may have become durable.
+    PROGRESS = auto()
+
+
+class Warn(NamedTuple):
+    """Asks for a warning in the application's log. One that ``repeats`` may be left out."""
+
+    text: str
+    repeats: bool = True
+
+
+Decision = Signal | Warn | Refused | events.SubscriptionEvent
+
+
+class MemberCore:
+    """Tracks a member's deliveries, outcomes and credits across connections.
+
+    Args:
+        wall_us: the clock for leases. All other times are passed in as ``now``, in monotonic seconds.
+        max_in_flight: the maximum number of delivered records that are not settled.
+        queues: the application takes records long before it works on them.
+        checks_leases: begin records only while the leader confirms the leases.
+    """
+
+    def __init__(
+        self,
+        hello: bus_pb2.SubscribeStart,
+        wall_us: Callable[[], int],
+        *,
+        max_in_flight: int,
+        queues: bool = False,
+        checks_leases: bool = True,
+    ) -> None:
+        self.hello = hello
+        #: After a refused join and until the welcome, the member asks for this definition.
+        self.asks_for: bus_pb2.GroupDefinition | None = None
+        #: Delivered records name this ``Membership`` as their subscription.
+        self.owner: Any = None
+        #: This function is told the topic and the number of all records that arrive.
+        self.count: Callable[[str, int], None] | None = None
+        self.decisions: deque[Decision] = deque()
+        self.phase = Phase.ACTIVE
+        self.view = GroupView()
+        self.credits = Credits(max_in_flight)
+        self.ahead = FetchAhead(0 if queues else hello.prefetch_bytes)
+        self.leases = LeaseClock(wall_us)
+        self._checks_leases = checks_leases
+        #: The application appends its acks here, and ``records`` applies them.
+        self.acks: list[Record] = []
+        self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=not hello.plain)
+        #: The buffered records, each with the states WAITING and BEGUN of their delivery.
+        self.queue: deque[tuple[Partition, Hold, Hold, Delivered]] = deque()
+        self._at = 0  # This many records of the first entry have been taken.
+        #: The claims that the welcome has granted. None once the connection has its first assignment.
+        self._kept: list[bus_pb2.Holding] | None = []
+        #: The slots to name in the next LetGo.
+        self._going: list[int] = []
+        #: The number of callers that wait for outcomes to become durable.
+        self.awaiting = 0
+        #: The last Settle had ``may_wait`` set, which allows the broker to delay storing it.
+        self._said_may_wait = False
+        self._last_settle_at = self._last_heartbeat_at = -math.inf
+        self._joined_us = wall_us()
+
+    @property
+    def records(self) -> InFlightRecords:
+        """Return the in-flight records after applying the pending acks, which is 3 times faster in bulk."""
+        if self.acks:
+            acks, self.acks = self.acks, []
+            self._records.ack_all(acks)
+        return self._records
+
+    @property
+    def is_assigned(self) -> bool:
+        """Tell whether this connection has an assignment. Requests name slots, so they must wait for it."""
+        return self._kept is None
+
+    # -- from the application -----------------------------------------------------------
+
+    @property
+    def takes_in_bulk(self) -> bool:
+        """Tell whether records can be taken without a look at each one's age, or at a limit."""
+        return self.credits.limit is None and not self.view.max_lease_ms
+
+    def take_one(self) -> Record | None:
+        """Take the next buffered record; return None if there is none."""
+        queue, records = self.queue, self.records
+        while queue and self.leases.is_valid():
+            partition, _, begun, delivered = queue[0]
+            if (at := self._at) == len(delivered.offsets):
+                queue.popleft()
+                self._at = 0
+                continue
+            self._at = at + 1
+            record = delivered.records[at]
+            if not records.begin(partition, record.offset, begun):
+                break_run(record)
+            elif self.view.max_lease_ms and self.is_overdue(record):
+                self.release_overdue(record)
+            else:
+                if self.credits.limit is not None:
+                    self.credits.limit -= 1
+                if records.settled_before:
+                    self.decisions.append(Signal.FLUSH_SOON)  # No outcome will follow to carry the credit.
+                return record
+        return None
+
+    def take_some(self, most: int) -> list[Record]:
+        """Take up to ``most`` buffered records, all from one delivery."""
+        if self.queue and self.takes_in_bulk and self.leases.is_valid():
+            partition, waiting, begun, delivered = self.queue[0]
+            at, end = self._at, min(self._at + most, len(delivered.offsets))
+            if at < end and self.records.begin_all(partition, delivered.offsets[at:end], waiting, begun):
+                self._at = end
+                if self._records.settled_before:
+                    self.decisions.append(Signal.FLUSH_SOON)
+                return delivered.records[at:end]
+        record = self.take_one()
+        return [] if record is None else [record]
+
+    def iterate(self) -> Iterator[Record]:
+        """Take buffered records one by one, without the calls of ``take_one``, while ``takes_in_bulk``."""
+        queue, may_begin, owner, credits = self.queue, self.leases.is_valid, self.owner, self.credits
+        while queue and may_begin() and self.takes_in_bulk and not self.records.settled_before:
+            partition, waiting, begun, delivered = front = queue[0]
+            at, held = self._at, partition.records
+            records, offsets = islice(delivered.records, at, None), islice(delivered.offsets, at, None)
+            for record, offset in zip(records, offsets, strict=True):
+                self._at = at = at + 1
+                if held.get(offset) is waiting:
+                    held[offset] = begun
+                elif not self.records.begin(partition, offset, begun):
+                    continue
+                yield record
+                if owner.auto_ack:
+                    owner.ack(record)
+                if self._at != at or queue[0] is not front or credits.limit is not None or not may_begin():
+                    break  # Another task took records, the connection broke, or the process paused.
+            else:
+                queue.popleft()
+                self._at = 0
+
+    def is_overdue(self, record: Record) -> bool:
+        """Tell whether a record has been here for the group's longest lease. Safe to call from any thread."""
+        if not self.view.max_lease_ms or type(source := record[SUBSCRIPTION_FIELD]) is not Delivery:
+            return False
+        return self.leases.wall_us() - source.sent_us >= self.view.max_lease_ms * 1000
+
+    def release_overdue(self, record: Record) -> None:
+        """Give an overdue record back, with a warning."""
+        text = f"group {self.hello.group}: gives back records that have waited here for max_lease"
+        self.decisions.append(Warn(text))
+        self.nack(record, RELEASE)
+
+    def nack(self, record: Record, nack: Nack) -> None:
+        """Take an outcome that is not an ack."""
+        break_run(record)
+        if self.records.settled_before:
+            error = FailedPreconditionError("records of an at-most-once group are settled before they come")
+            self.decisions.append(events.AckRefused(*record[:3], record.offset, error))
+        elif self.records.report(record, nack):
+            self.decisions.append(Signal.FLUSH_SOON)
+
+    def let_go(self, topic: str, partition: int) -> None:
+        """Allow the handover of a partition that is being revoked."""
+        if (found := self._records.partitions.get((topic, partition))) is not None and found.slot:
+            self._going.append(found.slot)
+            self.decisions.append(Signal.FLUSH_NOW)
+
+    def release_waiting(self) -> int:
+        """Release the records that the application has not begun, and return their number."""
+        records = self.records
+        if count := records.release_waiting(records.slots):
+            self.decisions.append(Signal.FLUSH_SOON)
+        if records.settled_before and records.open:
+            text = (
+                f"{records.open} records of group {self.hello.group} are lost: at_most_once settled them "
+                "before they came, and they were not taken before the end; a smaller max_in_flight loses "
+                "fewer"
+            )
+            self.decisions.append(Warn(text, repeats=False))
+            records.open = 0
+        self.clear_queue()
+        return count
+
+    def end(self) -> None:
+        """Give back the buffered records, and from now on those that arrive, which must not overtake them."""
+        self.phase = max(self.phase, Phase.ENDING)
+        if self.hello.plain:
+            self.clear_queue()  # The broker takes them back at the end of the stream.
+        else:
+            self.release_waiting()
+
+    def clear_queue(self) -> None:
+        """Drop the buffered records."""
+        self.queue.clear()
+        self._at = 0
+
+    # -- to the broker ---------------------------------------------------------------
+
+    def collects_until(self, now: float) -> float | None:
+        """Return the end of the broker's ack interval, if the pending requests can wait for it."""
+        until = self._last_settle_at + self.view.ack_interval
+        return until if now < until and not (self.awaiting or self._records.settles.urgent) else None
+
+    def linger(self) -> float:
+        """Return the seconds for which the pending requests wait to be batched, outside an ack interval."""
+        if 0 < self.hello.replay.rate * 4 * _REPLAY_LINGER_SECONDS <= self.credits.max_in_flight:
+            # The replay's rate limits its speed, not its credits, so lingering longer does not slow it.
+            return _REPLAY_LINGER_SECONDS
+        # With few records in flight the broker may wait for these acks, and each round trip would be longer.
+        return 0.0 if 2 * self.records.open < self.credits.max_in_flight else _LINGER_SECONDS
+
+    def greeting(self, now: float, history: bytes = b"") -> bus_pb2.SubscribeRequest:
+        """Begin a connection, and return its first request."""
+        hello = bus_pb2.SubscribeStart()
+        hello.CopyFrom(self.hello)
+        if self.asks_for is not None:
+            hello.definition.CopyFrom(self.asks_for)
+        hello.welcomed = self.view.definition is not None
+        hello.history = history
+        hello.holding.extend(self.records.disconnect())
+        self.credits.granted, self.credits.paused_there = 0, False
+        hello.credits = self.credits.grant(self._records)
+        self._kept, self._last_heartbeat_at = [], now
+        self.leases.ask(is_probe=False)
+        return bus_pb2.SubscribeRequest(start=hello)
+
+    def requests(self, now: float) -> Iterator[bus_pb2.SubscribeRequest]:
+        """Yield the pending requests, building each kind only after the one before it has been sent."""
+        records = self.records
+        settles = records.collect(
+            even_empty=self.awaiting > 0 and self._said_may_wait and records.unconfirmed
+        )
+        if settles:
+            settles[-1].credits = self.credits.grant(records)
+            self._last_settle_at = now
+        for message in settles:
+            message.may_wait = self._said_may_wait = not self.awaiting
+            yield bus_pb2.SubscribeRequest(settle=message)
+        if self._going:
+            going, self._going = self._going, []
+            yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=going))
+        # A Leave pauses delivery too, so a leaving member sends a pause only if it still gives records back.
+        stays = self.phase < (Phase.LEAVING if settles else Phase.WAITS_TO_LEAVE)
+        for pause in self.credits.pauses(tells_changes=stays, shrinks=self.hello.key_runs):
+            yield bus_pb2.SubscribeRequest(pause=pause)
+        granted, taken = self.credits.grant(self.records), self.ahead.told()
+        if granted or taken:
+            yield bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=granted, taken=taken))
+
+    @property
+    def heartbeat_at(self) -> float:
+        """Return the time of the next regular heartbeat."""
+        return self._last_heartbeat_at + min(self.view.heartbeat_s / 2, MAX_TRUST_SECONDS / 3)
+
+    def heartbeat(self, now: float) -> bus_pb2.SubscribeRequest:
+        """Build a heartbeat, which is a probe unless the last probe is still unanswered."""
+        self._last_heartbeat_at = now
+        if self.leases.is_asking or not self.leases.timeout:
+            return bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat())
+        self.leases.ask(is_probe=True)
+        return bus_pb2.SubscribeRequest(settle=bus_pb2.Settle(number=PROBE, may_wait=True))
+
+    # -- from the broker ---------------------------------------------------------------
+
+    def hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
+        """Take a message of the broker, and return its kind.
+
+        Raises:
+            HoldfastError: the connection must end.
+        """
+        kind: str | None = response.WhichOneof("kind")
+        if kind == "delivery":
+            self._take(response.delivery)
+        elif kind == "settled":
+            self._confirmed(response.settled)
+        elif kind == "committed":
+            self._commit(response.committed)
+        elif kind == "welcome":
+            self._welcome(response.welcome)
+        elif kind == "assignment":
+            self._assign(response.assignment)
+        elif kind == "revoking":
+            self._revoke(response.revoking)
+        elif kind == "paused":
+            it = response.paused
+            reason = _REASONS.get(it.reason, "")
+            self.decisions.append(events.Paused(it.topic, it.partition, it.paused, reason, it.offset))
+        elif kind == "notice" and response.notice.reason in _LOGGED_NOTICES:
+            logger.warning("group %s: %s", self.hello.group, response.notice.text)
+        elif kind == "replay":
+            offer = response.replay
+            self.decisions.append(events.ReplayOffered(offer.name, offer.id, offer.rate))
+        return kind
+
+    def disconnected(self) -> None:
+        """Note that the connection has ended."""
+        self._going, self._kept, self.view.session = [], [], ""
+        self.ahead.disconnected()
+        if not self.records.settled_before:
+            self.clear_queue()
+
+    def restored(self) -> None:
+        """Drop all offsets between two connections, because the cluster has another history."""
+        if self.view.definition is None:
+            return  # No broker has welcomed the member, so it has no offsets.
+        self.records.forget()
+        self.view.committed, self.view.starts = {}, {}
+        for start in (self.hello.initial, self.hello.definition.start):
+            if start.WhichOneof("position") == "latest":
+                # The backup may lack the group, and "latest" would skip the records published since the join.
+                start.time_us = self._joined_us
+        self.decisions += events.Assigned(0, {}), Signal.PROGRESS
+
+    def _welcome(self, welcome: bus_pb2.Welcome) -> None:
+        view, records, definition = self.view, self.records, welcome.definition
+        view.definition, view.session, view.selects_copies = (
+            definition,
+            welcome.session,
+            welcome.selects_copies,
+        )
+        view.heartbeat_s = welcome.heartbeat_ms / 1000
+        view.by_transaction = definition.semantics == bus_pb2.SEMANTICS_EXACTLY_ONCE
+        records.in_order = definition.ordering == bus_pb2.ORDERING_PARTITION
+        once = definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
+        if records.settled_before != once:  # Semantics never change, so this is a new group.
+            records.settled_before, records.open = once, 0
+            self.clear_queue()
+        self.asks_for, self._kept = None, list(welcome.kept)
+        if not self.hello.plain:
+            self.decisions.append(events.Welcomed(welcome.member_id, welcome.note))
+
+    def _assign(self, assignment: bus_pb2.Assignment) -> None:
+        view, parts = self.view, assignment.partitions
+        self._set_ack_interval(0.0)
+        if assignment.heartbeat_ms:  # Older brokers do not set this field.
+            view.heartbeat_s = assignment.heartbeat_ms / 1000
+        view.compacted_topics = frozenset(assignment.compacted_topics)
+        self.records.assign(parts, self._kept)
+        self.leases.set_timeout(self._lease_timeout())
+        if view.definition is not None and 0 < self.leases.timeout < math.inf:
+            told = assignment if assignment.HasField("max_lease_ms") else view.definition
+            view.max_lease_ms = told.max_lease_ms
+        if self._kept is not None:
+            self._kept = None
+            self._renew_leases()
+        missing = frozenset(assignment.missing_topics)
+        for topic in sorted(missing - view.missing_topics):
+            logger.warning("group %s: topic %r does not exist; waiting for it", self.hello.group, topic)
+            self.decisions.append(events.TopicMissing(topic))
+        view.missing_topics = missing
+        view.starts = {(part.topic, part.partition): part.start_offset for part in parts}
+        fences = {(part.topic, part.partition): part.fence for part in parts}
+        assigned = events.Assigned(assignment.generation, view.starts, fences)
+        self.decisions += Signal.PROGRESS, Signal.FLUSH_SOON, assigned
+
+    def _lease_timeout(self) -> float:
+        # A broker of release 0.1 names no timeout, and answers no probe.
+        answers = self.view.definition is not None and self.view.definition.ack_timeout_ms
+        if self._records.settled_before or not (answers and self._checks_leases):
+            return 0.0
+        # A change of the ack timeout reaches a member only as a new heartbeat interval.
+        return math.inf if self.hello.plain else 3 * self.view.heartbeat_s
+
+    def _renew_leases(self) -> None:
+        if not self.leases.is_valid():
+            self.decisions += Signal.ARRIVED, Signal.PROGRESS
+        self.leases.confirm()
+
+    def _set_ack_interval(self, seconds: float) -> None:
+        """Adopt an ack interval, and send the collected acks if it is shorter than the last one."""
+        if seconds < self.view.ack_interval:
+            self.decisions.append(Signal.FLUSH_NOW)
+        self.view.ack_interval = seconds
+
+    def _revoke(self, revoking: bus_pb2.Revoking) -> None:
+        self._set_ack_interval(0.0)
+        self.records.release_waiting(slots := set(revoking.slots))
+        places = tuple(each.place for slot, each in self._records.slots.items() if slot in slots)
+        self.decisions += Signal.FLUSH_SOON, events.Revoking(places, revoking.within_ms / 1000)
+
+    def _take(self, delivery: bus_pb2.Delivery) -> None:
+        self._set_ack_interval(delivery.ack_interval_ms / 1000)
+        # Committed offsets are applied first, so that a caller that waits for an ack sees them.
+        if delivery.HasField("committed"):
+            self._commit(delivery.committed)
+        if delivery.HasField("settled"):
+            self._confirmed(delivery.settled)
+        records = self.records
+        waiting, begun = records.number(delivery.lease)
+        source = Delivery(self.owner, records, waiting.ticket.number, self.leases.sent_us())
+        source.has_backlog = delivery.has_backlog
+        parts = []
+        for stored in delivery.batches[:]:
+            self.ahead.came(len(data := stored.batch))
+            partition = records.partitions.get(place := (stored.topic, stored.partition))
+            parts.append(
+                (place, 0 if partition is None else partition.slot, from_stored(stored, data, source))
+            )
+        for sparse in delivery.sparse[:]:
+            self.ahead.came(len(data := sparse.batch))
+            partition = records.slots.get(sparse.slot)
+            place = ("", 0) if partition is None else partition.place
+            parts.append((place, sparse.slot, from_sparse(place, sparse, data, source)))
+        if self.hello.key_runs and not records.in_order:
+            parts.sort(key=lambda part: part[0])  # Brokers assume this order to find a crash's suspects.
+        for _, slot, delivered in parts:
+            self._enqueue(slot, waiting, begun, delivered)
+        if self.phase > Phase.ACTIVE:
+            self.end()
+        if records.settles.acks:
+            self.decisions.append(Signal.FLUSH_SOON)  # Records that were already handled may have come again.
+        if parts:
+            self.decisions.append(Signal.ARRIVED)
+
+    def _enqueue(self, slot: int, waiting: Hold, begun: Hold, delivered: Delivered) -> None:
+        self.credits.granted = max(0, self.credits.granted - len(delivered.offsets))
+        if self.count is not None:
+            self.count(delivered.topic, len(delivered.offsets))
+        waiting.ticket.append_times.append(delivered.append_times)
+        if (partition := self._records.deliver(slot, waiting, delivered.offsets)) is None:
+            self.decisions.append(Signal.FLUSH_SOON)
+        else:
+            self.queue.append((partition, waiting, begun, delivered))
+
+    def _confirmed(self, settled: bus_pb2.Settled) -> None:
+        self.decisions.append(Signal.PROGRESS)
+        for place, it in self.records.answered(settled):
+            refused = events.AckRefused(*place, it.first_offset, it.last_offset, from_result(it.error))
+            logger.debug("group %s: %s", self.hello.group, refused)
+            self.decisions.append(refused)
+        if settled.number == PROBE or PROBE in settled.also:
+            if self._records.open and self.leases.may_have_expired():
+                # Reconnect, because only a Welcome lists the records that this member still holds.
+                text = "this member's leases may have run out during a pause or an outage; it joins again"
+                logger.warning("group %s: %s", self.hello.group, text)
+                raise UnavailableError(text)
+            self._renew_leases()
+
+    def _commit(self, committed: bus_pb2.Committed) -> None:
+        offsets = {(part.topic, part.partition): part.offset for part in committed.offsets}
+        self.view.committed.update(offsets)
+        self.decisions += Signal.PROGRESS, events.Committed(offsets)

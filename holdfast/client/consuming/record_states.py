@@ -1,0 +1,114 @@
+"""Names the states of a member's records, and what the member keeps for each record and partition.
+
+::
+
+    delivered -> WAITING -> BEGUN -> an outcome, which ``settles.py`` keeps until the broker answers it
+    a new connection:       BEGUN -> CLAIMED -> DECIDED or DROPPED; an unanswered outcome -> DECIDED
+                            BEGUN -> UNCLAIMED, in a plain subscriber
+    a granted claim:        CLAIMED -> BEGUN; DECIDED -> its outcome; DROPPED -> a release
+    an ack without a lease: LATE -> an ack, when the record is delivered again
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import NamedTuple
+
+from holdfast.v1 import bus_pb2
+
+#: (topic, partition)
+Place = tuple[str, int]
+
+
+class State(Enum):
+    """Says where a record is between its delivery and its outcome."""
+
+    #: The record is buffered, and the application has not taken it.
+    WAITING = auto()
+    #: The application works on the record.
+    BEGUN = auto()
+    #: The application works on the record, and a new connection claims it.
+    CLAIMED = auto()
+    #: The record has an outcome, which waits for the answer to its claim.
+    DECIDED = auto()
+    #: An earlier record of an ordered partition failed while this one was claimed.
+    DROPPED = auto()
+    #: A plain subscriber works on the record, and the new connection will deliver it again.
+    UNCLAIMED = auto()
+    #: The record was handled, but its lease ended before the ack counted.
+    LATE = auto()
+
+
+class Standing(Enum):
+    """Says whether a delivery of a record still counts, or why it does not."""
+
+    VALID = auto()
+    #: A seek has ended the lease. Only the leader of that time knows this, so a later leader must get no ack.
+    BEFORE_SEEK = auto()
+    #: The record has its outcome, or was taken from this member.
+    OVER = auto()
+    #: The record was delivered again.
+    SUPERSEDED = auto()
+    #: The cluster was restored, so another record may have the offset now.
+    BEFORE_RESTORE = auto()
+
+
+class Nack(NamedTuple):
+    """Holds an outcome that is not an ack."""
+
+    kind: bus_pb2.NackKind
+    delay_ms: int | None = None
+    error: str = ""
+
+
+RELEASE = Nack(bus_pb2.NACK_KIND_RELEASE)
+
+#: A record's outcome. None means an ack.
+Outcome = Nack | None
+
+
+@dataclass(slots=True, eq=False)
+class Ticket:
+    """Identifies one delivery. A lease cannot, because a claimed record continues under lease 0."""
+
+    number: int
+    lease: int
+    #: The append times of each batch. They identify a copy of a record that has lost its delivery's number.
+    append_times: list[Sequence[int]] = field(default_factory=list)
+
+
+@dataclass(slots=True, eq=False)
+class Hold:
+    """Holds a record's state. It never changes, so the records of a delivery share one for each state."""
+
+    state: State
+    ticket: Ticket
+    #: An outcome counts if its delivery has this number or a later one.
+    since: int
+    outcome: Outcome = None
+
+
+@dataclass(slots=True, eq=False)
+class Partition:
+    """Holds the records of one partition, across connections."""
+
+    place: Place
+    #: The partition's number on this connection, or 0 while it has none.
+    slot: int = 0
+    fence: int = 0
+    #: The state of each record, by offset, in the order of delivery.
+    records: dict[int, Hold] = field(default_factory=dict)
+    #: The offset after the last delivery.
+    end: int = 0
+    seek_generation: int | None = None
+    #: The number of the last delivery before the last seek.
+    sought_at: int = 0
+    #: With ordering by partition, the unanswered nacks by offset. Later records are void until the nack is
+    #: answered or its record is back, because the broker sent them before it knew of the failure.
+    failed: dict[int, object] = field(default_factory=dict)
+
+    def predates_seek(self, ticket: Ticket) -> bool:
+        """Tell whether a delivery came before the partition's last seek."""
+        return ticket.number <= self.sought_at
