@@ -103,7 +103,6 @@ screenshots: $(READY) ### renew the console's screenshots in the README and the 
 
 bench: bench-compare ## Holdfast beside other systems; bench-NAME runs another benchmark: [BENCH_ARGS="--quick"]
 
-bench-limits: BENCH_ARGS += $(LIMITS_ARGS)
 bench-%: $(READY)
 	@$(BIN)/python -m benchmarks $* $(BENCH_ARGS)
 

@@ -67,11 +67,11 @@ async def history(bus: holdfast.Client, cluster: LocalCluster, mib: int) -> list
         used["files"].append(max(sum(512 * f.stat().st_blocks for f in each.rglob("*")) for each in folders))
         used["memory"].append(max(memory(pids_of(cluster))))
     stored = (await archived(bus, "history", mib * _RECORDS_PER_MIB)).stored_bytes
-    rows = [Row.median("archived history", [stored / _MIB / _QUOTA_MIB], "quotas", 10, at_least=True)]
+    rows = [Row.median("archived history", [stored / _MIB / _QUOTA_MIB], "quotas")]
     for what, sizes in used.items():
         first, second = max(sizes[: mib // 2]), max(sizes[mib // 2 :])
         name = f"peak {what} ({second / _MIB:.0f} MiB), second half to first"
-        rows.append(Row.median(name, [second / first], "ratio", 1.1))
+        rows.append(Row.median(name, [second / first], "ratio"))
     return rows
 
 
@@ -82,14 +82,14 @@ async def bounds(cluster: LocalCluster, store: FileServer, options: argparse.Nam
         rows = await history(bus, cluster, options.history_mib)
         before = store.requests()
         await asyncio.sleep(options.seconds)
-        rows.append(Row.median(f"idle for {options.seconds:g} s", [store.requests() - before], "requests", 0))
+        rows.append(Row.median(f"idle for {options.seconds:g} s", [store.requests() - before], "requests"))
         before, start = store.requests(), _START + timedelta(seconds=options.history_mib // 2)
         found = [each async for each in bus.replay("history", start=start, end=start + timedelta(seconds=1))]
         assert len(found) == _RECORDS_PER_MIB
         await asyncio.sleep(options.seconds / 4)  # Fetches that read ahead count too.
         fetches = (store.requests() - before) / _PARTITIONS
         await read(bus, "history", options.history_mib * _RECORDS_PER_MIB)
-        return [*rows, Row.median("a seek by time, for each partition", [fetches], "fetches", 2)]
+        return [*rows, Row.median("a seek by time, for each partition", [fetches], "fetches")]
 
 
 async def publishing(bus: holdfast.Client, options: argparse.Namespace) -> Row:
@@ -106,9 +106,7 @@ async def publishing(bus: holdfast.Client, options: argparse.Namespace) -> Row:
         await bus.change_topic("batches", archive_after_ms=0)
         await asyncio.sleep(options.seconds / 4)  # The last upload must not slow the next turn.
     rate = moved / 1e6 / options.rounds / options.seconds
-    return Row.median(
-        f"publishing while {rate:.1f} MB/s are archived, to usual", ratios, "ratio", 0.9, at_least=True
-    )
+    return Row.median(f"publishing while {rate:.1f} MB/s are archived, to usual", ratios, "ratio")
 
 
 async def replay_seconds(bus: holdfast.Client, topic: str, records: int) -> float:
@@ -144,7 +142,7 @@ async def speeds(cluster: LocalCluster, store: FileServer, options: argparse.Nam
             # Only the first replay finds the cache empty.
             cold = await replay_seconds(bus, topic, count)
             name = f"cold replay of {topic} ({count / cold:,.0f} records/s), to local"
-            rows.append(Row.median(name, [local[topic] / cold], "ratio", 0.5, at_least=True))
+            rows.append(Row.median(name, [local[topic] / cold], "ratio"))
         return rows
 
 
@@ -176,7 +174,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         for measure, settings in halves.items():
             if options.only in (None, measure.__name__):
                 with local_cluster(options.brokers, settings=common | settings) as cluster:
-                    report(asyncio.run(measure(cluster, store, options)), as_json=False)
+                    report(asyncio.run(measure(cluster, store, options)))
 
 
 if __name__ == "__main__":

@@ -30,7 +30,6 @@ from benchmarks.usage import memory
 from holdfast.chaos.processes import BrokerProcess
 
 MIB = 1 << 20
-GOAL = 0.8
 #: Published in the turns.
 VALUES = [b'{"order":%d,"state":"paid","amount":1250,"currency":"EUR"}' % number for number in range(20_000)]
 PUBLISHERS = 3
@@ -97,8 +96,8 @@ async def publish(bus: holdfast.Client, seconds: float) -> float:
     return published / (time.perf_counter() - began)
 
 
-async def measure(broker: BrokerProcess, folder: Path, size: int, pairs: int, seconds: float) -> bool:
-    """Whether publishing kept its speed within the goal."""
+async def measure(broker: BrokerProcess, folder: Path, size: int, pairs: int, seconds: float) -> None:
+    """Print the memory of two backups, and the speed of publishing beside one."""
     async with holdfast.connect(broker.endpoint) as bus:
         for topic in ("orders", "load"):
             await bus.create_topic(topic, partitions=4)
@@ -126,12 +125,10 @@ async def measure(broker: BrokerProcess, folder: Path, size: int, pairs: int, se
             f"{getattr(large, name) / MIB:.0f} MiB for {size / MIB:.0f} MiB"
         )
     ratio = statistics.median(ratios)
-    met = ratio >= GOAL
     print(
         f"publishing beside a backup: {ratio:.2f} of its speed without one, the median of {pairs} pairs "
-        f"[{min(ratios):.2f} … {max(ratios):.2f}] (goal at least {GOAL}: {'met' if met else 'NOT MET'})"
+        f"[{min(ratios):.2f} … {max(ratios):.2f}]"
     )
-    return met
 
 
 OPTIONS = (
@@ -142,16 +139,15 @@ OPTIONS = (
 )
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def main(arguments: Sequence[str] | None = None) -> None:
     options = parse_options(__doc__, OPTIONS, arguments)
     if options.copy:
         uvloop.run(copy(options.copy[0], Path(options.copy[1])))
     with tempfile.TemporaryDirectory() as directory, local_cluster(1) as cluster:
         (broker,) = cluster.brokers.values()
         work = measure(broker, Path(directory), options.mib * MIB, options.pairs, options.seconds)
-        met = uvloop.run(work)
-    return 0 if met or options.quick else 1
+        uvloop.run(work)
 
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    main()

@@ -70,7 +70,7 @@ async def measure(cluster: LocalCluster, url: str, groups: int, loads: int) -> N
         # Until the brokers have counted all groups, the pages would be those of a smaller cluster.
         while (await bus.summary(limit=1)).group_count < groups:
             await asyncio.sleep(1)
-        print(f"{groups:,} groups, and records of {len(value):,} bytes (goal: each page within 1 s)")
+        print(f"{groups:,} groups, and records of {len(value):,} bytes")
         for address in PAGES:
             times = [await load(http, address) for _ in range(5)]
             print(f"{address:<22} median {statistics.median(times):.3f} s, slowest {max(times):.3f} s")
@@ -78,7 +78,7 @@ async def measure(cluster: LocalCluster, url: str, groups: int, loads: int) -> N
             cost = await refresh_cost(cluster, http, address, loads)
             print(
                 f"{address:<22} costs the brokers {cost * 1000:.1f} ms, "
-                f"or {cost / REFRESH_SECONDS:.2%} of a core while it is open (goal: at most 2 %)"
+                f"or {cost / REFRESH_SECONDS:.2%} of a core while it is open"
             )
 
 

@@ -20,8 +20,7 @@ from statistics import median
 from benchmarks.options import BROKERS, Option, parse_options, refuse
 from holdfast.chaos import released
 
-#: As multiples of the first release's speed.
-GOALS = {"subscribe": 1.0, "partition": 1.0, "key": 2.0}
+WORKLOADS = ("subscribe", "partition", "key")
 _WORK = Path(__file__).resolve().with_name("delivery_work.py")
 
 
@@ -57,20 +56,17 @@ def compare(name: str, ours: Side, theirs: Side, runs: int, commit: str) -> str:
         for side in (ours, theirs) if run % 2 else (theirs, ours):
             rates[side].append(side.measure(name))
     ratios = [new / old for new, old in zip(rates[ours], rates[theirs], strict=True)]
-    line = (
+    return (
         f"{name}: {median(rates[ours]):,.0f} records/s, {commit} {median(rates[theirs]):,.0f}; "
         f"{median(ratios):.2f} times ({min(ratios):.2f} to {max(ratios):.2f})"
     )
-    if commit != released.FIRST_RELEASE:
-        return line
-    return f"{line}; goal {GOALS[name]:g}: {'met' if median(ratios) >= GOALS[name] else 'NOT MET'}"
 
 
 OPTIONS = (
     BROKERS,
     Option("--runs", 7, quick=1),
     Option("--records", 400_000, quick=400, help="published to each of the two topics"),
-    Option("--only", "", choices=("", *GOALS)),
+    Option("--only", "", choices=("", *WORKLOADS)),
     Option("--against", released.FIRST_RELEASE, help="the commit to compare with"),
 )
 
@@ -85,7 +81,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         ours, theirs = (
             Side(stack, tree, options.records, options.brokers) for tree in (_WORK.parents[1], other)
         )
-        for name in [options.only] if options.only else GOALS:
+        for name in [options.only] if options.only else WORKLOADS:
             print(compare(name, ours, theirs, options.runs, options.against), flush=True)
 
 

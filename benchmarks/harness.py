@@ -1,14 +1,13 @@
-"""What the benchmarks share: a cluster, repetition, medians, a table."""
+"""What the benchmarks share: a cluster, medians, a table."""
 
 from __future__ import annotations
 
 import json
 import os
 import statistics
-import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,71 +34,29 @@ def pids_of(cluster: LocalCluster) -> list[int]:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One figure and the figure it is to beat."""
+    """Holds one figure, and the range of its measurements."""
 
     name: str
     value: float
     unit: str
-    goal: float
-    higher_is_better: bool
     spread: tuple[float, float]
 
     @classmethod
-    def median(
-        cls, name: str, values: Sequence[float], unit: str, goal: float, *, at_least: bool = False
-    ) -> Row:
+    def median(cls, name: str, values: Sequence[float], unit: str) -> Row:
         """Return the median of several measurements, with their range."""
-        return cls(name, statistics.median(values), unit, goal, at_least, (min(values), max(values)))
-
-    @property
-    def met(self) -> bool:
-        return self.value >= self.goal if self.higher_is_better else self.value <= self.goal
+        return cls(name, statistics.median(values), unit, (min(values), max(values)))
 
     def __str__(self) -> str:
-        sign = "≥" if self.higher_is_better else "≤"
         low, high = self.spread
-        return (
-            f"{self.name:<58} {self.value:>12,.2f} {self.unit:<10} "
-            f"[{low:,.2f} … {high:,.2f}]  goal {sign} {self.goal:,.2f}  {'met' if self.met else 'NOT MET'}"
-        )
+        return f"{self.name:<58} {self.value:>12,.2f} {self.unit:<10} [{low:,.2f} … {high:,.2f}]"
 
 
-async def repeat(
-    name: str,
-    unit: str,
-    goal: float,
-    measure: Callable[[], Awaitable[float]],
-    *,
-    times: int = 5,
-    higher_is_better: bool = True,
-) -> Row:
-    """The median of ``times`` runs after one that is not counted."""
-    await measure()
-    values = [await measure() for _ in range(times)]
-    row = Row.median(name, values, unit, goal, at_least=higher_is_better)
-    print(row, file=sys.stderr, flush=True)
-    return row
-
-
-def report(rows: list[Row], *, as_json: bool) -> None:
+def report(rows: list[Row], *, as_json: bool = False) -> None:
     """Print the table (or JSON lines) on standard output."""
     for row in rows:
-        if as_json:
-            print(
-                json.dumps(
-                    {
-                        "name": row.name,
-                        "value": row.value,
-                        "unit": row.unit,
-                        "goal": row.goal,
-                        "met": row.met,
-                        "low": row.spread[0],
-                        "high": row.spread[1],
-                    }
-                )
-            )
-        else:
-            print(row)
+        low, high = row.spread
+        figure = {"name": row.name, "value": row.value, "unit": row.unit, "low": low, "high": high}
+        print(json.dumps(figure) if as_json else row)
 
 
 def calibration(folder: Path | None = None, syncs: int = 300) -> str:

@@ -75,7 +75,7 @@ async def compare(
         )
     ratios = [library[0] / by_http[0] for library, by_http in rounds]
     name = f"batches of {size} B values by HTTP, as a share of the library"
-    return Row.median(name, ratios, "ratio", 1 / 3, at_least=True)
+    return Row.median(name, ratios, "ratio")
 
 
 async def run(endpoints: list[str], console: RunningConsole, options: argparse.Namespace) -> list[Row]:

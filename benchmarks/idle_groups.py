@@ -26,8 +26,6 @@ PER_GROUP = 10
 #: Calls and joins under way at once while it is set up.
 AT_ONCE = 64
 DEFINITION = GroupDefinition(topics=["orders"], ordering="key")
-#: What the bound is: one core.
-GOAL = 1.0
 
 
 async def make_groups(bus: holdfast.Client, count: int) -> None:
@@ -69,8 +67,8 @@ async def join_all(stack: AsyncExitStack, endpoints: list[str], count: int, per_
     return happened
 
 
-async def measure(cluster: LocalCluster, groups: int, members: int, per_client: int, seconds: float) -> bool:
-    """Whether the leader stayed within the bound."""
+async def measure(cluster: LocalCluster, groups: int, members: int, per_client: int, seconds: float) -> None:
+    """Print the processor time that each broker uses while nothing happens."""
     async with AsyncExitStack() as stack:
         bus = await stack.enter_async_context(holdfast.connect(cluster.endpoints))
         await bus.create_topic("orders", partitions=4)
@@ -97,11 +95,7 @@ async def measure(cluster: LocalCluster, groups: int, members: int, per_client: 
         found = sum([len((await bus.group(f"g{n:05}")).members) for n in range(-(-members // PER_GROUP))])
         if found != members:
             raise SystemExit(f"{found} of {members} members are there")
-        print(
-            f"{groups:,} groups, {members:,} members: the leader takes {share:.1%} of a core at idle "
-            f"(goal below {GOAL:.0%}: {'met' if share < GOAL else 'NOT MET'})"
-        )
-        return share < GOAL
+        print(f"{groups:,} groups, {members:,} members: the leader takes {share:.1%} of a core at idle")
 
 
 OPTIONS = (
@@ -113,18 +107,15 @@ OPTIONS = (
 )
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def main(arguments: Sequence[str] | None = None) -> None:
     options = parse_options(__doc__, OPTIONS, arguments)
     if options.per_client < 1:
         refuse("--per-client: at least 1")
     if not 0 <= options.members <= options.groups * PER_GROUP:
         refuse(f"--members: up to {PER_GROUP} a group")
     with local_cluster(options.brokers) as cluster:
-        met = uvloop.run(
-            measure(cluster, options.groups, options.members, options.per_client, options.seconds)
-        )
-    return 0 if met or options.quick else 1
+        uvloop.run(measure(cluster, options.groups, options.members, options.per_client, options.seconds))
 
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    main()

@@ -103,11 +103,8 @@ async def measure(cluster: LocalCluster, arguments: argparse.Namespace) -> list[
             worker.terminate()
             worker.join()
     return [
-        Row.median(name, values, "ratio", goal, at_least=higher)
-        for name, values, goal, higher in (
-            ("publishing beside a named replay, as a share of without", speed, 0.8, True),
-            ("p99 of live records during a replay, in usual p99s", p99, 2.0, False),
-        )
+        Row.median("publishing beside a named replay, as a share of without", speed, "ratio"),
+        Row.median("p99 of live records during a replay, in usual p99s", p99, "ratio"),
     ]
 
 
@@ -125,7 +122,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     options = parse_options(__doc__, OPTIONS, arguments)
     with local_cluster(options.brokers) as cluster:
         print(calibration())
-        report(uvloop.run(measure(cluster, options)), as_json=False)
+        report(uvloop.run(measure(cluster, options)))
 
 
 if __name__ == "__main__":

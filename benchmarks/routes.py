@@ -52,7 +52,7 @@ async def throughput(bus: holdfast.Client, count: int, rounds: int) -> Row:
     assert sum(route.routed for route in routes) == wanted
     del ratios[0]  # The first round warms up.
     name = "publishing with ten routes, as a share of without"
-    return Row.median(name, ratios, "ratio", 0.8, at_least=True)
+    return Row.median(name, ratios, "ratio")
 
 
 async def latency(bus: holdfast.Client, count: int) -> Row:
@@ -71,7 +71,7 @@ async def latency(bus: holdfast.Client, count: int) -> Row:
             copies.append(watch.seconds)
     single = statistics.median(singles)
     low, middle, high = (each / single for each in statistics.quantiles(copies, n=4))
-    return Row("publish to the routed copy, in single publishes", middle, "ratio", 3.0, False, (low, high))
+    return Row("publish to the routed copy, in single publishes", middle, "ratio", (low, high))
 
 
 async def measure(cluster: LocalCluster, records: int, rounds: int) -> list[Row]:
@@ -91,7 +91,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     options = parse_options(__doc__, OPTIONS, arguments)
     with local_cluster(options.brokers) as cluster:
         print(calibration())
-        report(uvloop.run(measure(cluster, options.records, options.rounds)), as_json=False)
+        report(uvloop.run(measure(cluster, options.records, options.rounds)))
 
 
 if __name__ == "__main__":

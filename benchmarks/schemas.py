@@ -62,7 +62,7 @@ def added_cost(bus: holdfast.SyncClient, pid: int, records: int, rounds: int) ->
         return (processor_seconds(pid) - before) / records * 1e6
 
     added = [microseconds("typed") - microseconds("plain") for _ in range(rounds + 1)][1:]
-    return Row.median("added cost of a record", added, "µs", 4.0)
+    return Row.median("added cost of a record", added, "µs")
 
 
 def longest_steps(rounds: int) -> Iterator[Row]:
@@ -74,7 +74,7 @@ def longest_steps(rounds: int) -> Iterator[Row]:
             before = time.process_time()
             step()
             taken.append(1_000 * (time.process_time() - before))
-        return Row.median(name, taken, "ms", 50.0)
+        return Row.median(name, taken, "ms")
 
     for name, (schema, item) in COSTLY.items():
         validator = Validator(to_text({"items": schema}))
@@ -102,4 +102,4 @@ def main(arguments: Sequence[str] | None = None) -> None:
     with local_cluster(1) as cluster, holdfast.connect_sync(cluster.endpoints) as bus:
         print(calibration())
         added = added_cost(bus, pids_of(cluster)[0], options.records, options.rounds)
-    report([added, *longest_steps(options.rounds)], as_json=False)
+    report([added, *longest_steps(options.rounds)])

@@ -25,8 +25,6 @@ from benchmarks.usage import processor_seconds
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 
-GOAL_MS = 50.0
-
 
 async def fill(endpoints: list[str], groups: int, topics: int) -> None:
     """Make topics with records, and groups that are behind."""
@@ -73,7 +71,7 @@ OPTIONS = (
 )
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def main(arguments: Sequence[str] | None = None) -> None:
     options = parse_options(__doc__, OPTIONS, arguments)
     with tempfile.TemporaryDirectory() as directory:
         cluster = LocalCluster(
@@ -89,13 +87,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             if cluster.wait_leader() != leader:
                 raise SystemExit("the leader changed; retry on a quieter machine")
     cost = mean(costs)
-    met = cost <= GOAL_MS
     print(
         f"{options.groups:,} groups, {options.topics:,} topics: a scrape takes {cost:.1f} ms of a processor, "
-        f"{min(costs):.1f} to {max(costs):.1f} (goal {GOAL_MS:.0f}: {'met' if met else 'NOT MET'})"
+        f"{min(costs):.1f} to {max(costs):.1f}"
     )
-    return 0 if met or options.quick else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -37,8 +37,6 @@ from holdfast.v1 import access_pb2
 
 RECORD_BYTES = 1024
 KINDS = ("plain", "links", "secure")
-#: Of the plain cluster's speed, and of its time.
-LEAST_RATE, MOST_DELAY, MOST_CHECK_US = 0.8, 1.15, 5.0
 
 
 @dataclass
@@ -149,7 +147,7 @@ async def measure(clusters: dict[str, LocalCluster], rounds: int, records: int, 
 
 
 def report(sides: dict[str, Side]) -> None:
-    """Print a table, and what is met."""
+    """Print a table, with each cluster's ratios to the first one."""
     middle = statistics.median
     print(f"{'':<8}{'records/s':>12}{'':>8}{'CPU µs, client':>16}{'brokers':>10}", end="")
     print(f"{'one publish, ms':>18}{'':>8}{'CPU µs':>10}")
@@ -162,13 +160,6 @@ def report(sides: dict[str, Side]) -> None:
             f"{kind:<8}{rate:>12,.0f}{faster:>8.2f}{middle(side.client_cpu):>16.2f}"
             f"{middle(side.broker_cpu):>10.2f}{delay:>18.2f}{slower:>8.2f}{middle(side.delay_cpu):>10.0f}"
         )
-    if "secure" in sides and "plain" in sides:
-        _verdict(f"publishing at {faster:.0%} of the plain speed", faster >= LEAST_RATE, f"{LEAST_RATE:.0%}")
-        _verdict(f"a publish takes {slower:.0%} of the plain time", slower <= MOST_DELAY, f"{MOST_DELAY:.0%}")
-
-
-def _verdict(what: str, met: bool, goal: str) -> None:
-    print(f"{what}: goal {goal} {'met' if met else 'NOT MET'}")
 
 
 OPTIONS = (
@@ -189,7 +180,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         for cluster in clusters.values():
             running.enter_context(cluster)
         uvloop.run(measure(clusters, options.rounds, options.records, options.singles))
-    _verdict(f"a permission check takes {micros:.2f} µs", micros < MOST_CHECK_US, f"{MOST_CHECK_US:g} µs")
+    print(f"a permission check takes {micros:.2f} µs")
 
 
 if __name__ == "__main__":

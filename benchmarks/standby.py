@@ -99,7 +99,7 @@ async def lag(publisher: Publisher, standby: BrokerProcess, count: int) -> Row:
         reading = asyncio.create_task(read())
         acked = [await write() for _ in range(count)]
         lags = sorted(1000 * (seen - at) for at, seen in zip(acked, await reading, strict=True))
-    return Row("lag, 99th percentile", lags[count * 99 // 100], "ms", 250, False, (lags[0], lags[-1]))
+    return Row("lag, 99th percentile", lags[count * 99 // 100], "ms", (lags[0], lags[-1]))
 
 
 async def switch(publisher: Publisher, cluster: LocalCluster, rounds: int) -> Row:
@@ -114,7 +114,7 @@ async def switch(publisher: Publisher, cluster: LocalCluster, rounds: int) -> Ro
             longest = max(longest, 1000 * await publisher.publish())
         await switching
         pauses.append(longest)
-    return Row("longest pause in a switch", max(pauses), "ms", 1000, False, (min(pauses), max(pauses)))
+    return Row("longest pause in a switch", max(pauses), "ms", (min(pauses), max(pauses)))
 
 
 async def frozen(
@@ -131,7 +131,7 @@ async def frozen(
     for broker in west:
         broker.resume()
     name = "time of a publish with frozen standbys, to that without"
-    return Row.median(name, ratios, "ratio", 1.1)
+    return Row.median(name, ratios, "ratio")
 
 
 async def promotion(publisher: Publisher, east: list[BrokerProcess], standby: BrokerProcess) -> Row:
@@ -146,7 +146,7 @@ async def promotion(publisher: Publisher, east: list[BrokerProcess], standby: Br
     standby.start()
     await publisher.publish()
     seconds = watch.seconds
-    return Row("writable after a promotion", seconds, "s", 10, False, (seconds, seconds))
+    return Row("writable after a promotion", seconds, "s", (seconds, seconds))
 
 
 async def measure(cluster: LocalCluster, other: LocalCluster, options: argparse.Namespace) -> list[Row]:
@@ -188,7 +188,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         local_cluster(options.brokers) as other,
     ):
         print(calibration())
-        report(asyncio.run(measure(cluster, other, options)), as_json=False)
+        report(asyncio.run(measure(cluster, other, options)))
 
 
 if __name__ == "__main__":

@@ -43,7 +43,6 @@ from benchmarks.usage import processor_seconds
 
 VALUE = b"x" * 100
 RATIO = float(os.environ.get("BENCH_RATIO", "0.01"))
-GOAL = 0.95
 #: Publishes whose acknowledgements are awaited together, and those within one span of the application.
 WINDOW, IN_SPAN = 10_000, 10
 #: Of a web application that are under way at once.
@@ -269,10 +268,9 @@ def _line(name: str, found: list[tuple[Cost, Cost]]) -> str:
     speed = statistics.median([off.time / on.time for off, on in found])
     processor = statistics.median([off.processor / on.processor for off, on in found])
     off, on = (statistics.median([pair[at].processor for pair in found]) for at in (0, 1))
-    met = "met" if processor >= GOAL else "NOT MET"
     return (
         f"{name}: speed {speed:.3f}, by processor time {processor:.3f} of that without telemetry "
-        f"({off:.2f} to {on:.2f} µs a record; goal {GOAL}: {met})"
+        f"({off:.2f} to {on:.2f} µs a record)"
     )
 
 

@@ -7,12 +7,10 @@ import os
 import platform
 from pathlib import Path
 
-from benchmarks import echo
-from benchmarks.compare.document import Machine
-from benchmarks.limits import disk, grpc_alone
+import uvloop
 
-#: A replay's messages are about so large.
-_MESSAGE_BYTES = 256 << 10
+from benchmarks import disk, echo
+from benchmarks.compare.document import Machine
 
 
 def look(directory: Path, *, quick: bool = False) -> Machine:
@@ -22,14 +20,13 @@ def look(directory: Path, *, quick: bool = False) -> Machine:
     sync = disk.append(str(directory), 4096, seconds)
     bulk = disk.append(str(directory), 1 << 20, seconds)
     echoed = asyncio.run(echo.sequential(100 if quick else 1000))
-    alone = grpc_alone.alone(20, 50 if quick else 500, [_MESSAGE_BYTES])
     return Machine(
         cores=len(os.sched_getaffinity(0)),
         load=load,
         sync_ms=sync["micros"] / 1e3,
         sync_megabytes=bulk["megabytes"],
         echo_ms=echoed,
-        stream_megabytes=alone["down"][str(_MESSAGE_BYTES)],
+        stream_megabytes=uvloop.run(echo.stream(50 if quick else 500)),
         python=platform.python_version(),
         kernel=platform.release().split("-")[0],
     )

@@ -11,9 +11,8 @@ log
 restart
     A follower of one of these clusters gets ``kill -9`` and is started again: seconds from just before the
     process is made to its first answer to ``GetStatus`` that names a leader. Its files are in the page
-    cache, as they are after a crash of a process. Large and small in turn, medians; the goal is that the
-    large log's is at most half a second longer. Beside it: until the broker has applied all that its leader
-    had committed.
+    cache, as they are after a crash of a process. Large and small in turn, medians. Beside it: until the
+    broker has applied all that its leader had committed.
 partitions
     One cluster, a topic of 10 partitions and one of 1,000, the same records of 100 B by ``publish_many`` in
     turn, as long as two seconds each (``--seconds``); the ratio of medians. The records have no keys, so the

@@ -1,4 +1,4 @@
-"""How Holdfast bears a long log, many partitions and a silent network: figures beside their goals."""
+"""How Holdfast bears a long log, many partitions and a silent network."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ async def run(options: argparse.Namespace, tell: Tell) -> tuple[list[Finding], l
         except (HoldfastError, grpc.RpcError, RuntimeError, OSError, ExceptionGroup) as error:
             tell(f"{name}: FAILED\n{traceback.format_exc(limit=-4)}")
             failed.append(name)
-            found.append(not_measured(name, "", f"failed: {one_line(error)}"))
+            found.append(not_measured(name, f"failed: {one_line(error)}"))
 
     with tempfile.TemporaryDirectory(
         prefix="holdfast-growth-", dir=options.directory, ignore_cleanup_errors=True
@@ -88,7 +88,7 @@ async def run(options: argparse.Namespace, tell: Tell) -> tuple[list[Finding], l
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """0: all measured, met or not; 1: a section failed; 2: it could not begin; 130: interrupted."""
+    """0: all measured; 1: a section failed; 2: it could not begin; 130: interrupted."""
     options = parse(arguments)
     began = time.monotonic()
 

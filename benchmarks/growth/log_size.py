@@ -9,7 +9,7 @@ from pathlib import Path
 from benchmarks.compare.payloads import pool
 from benchmarks.growth.brokers import Restart, even, restart_follower, running
 from benchmarks.growth.bursts import Burst, Load
-from benchmarks.growth.findings import Finding, no_longer_than, share
+from benchmarks.growth.findings import Finding, difference, share
 from benchmarks.growth.scale import Scale
 from holdfast.chaos.processes import LocalCluster
 
@@ -17,9 +17,6 @@ _RECORD = 1024
 _PARTITIONS = 3
 _TOPIC = "log"
 _STEP = 500e6
-_LEAST = 0.95
-#: Seconds that a restart with the long log may take longer.
-_MORE = 0.5
 
 Tell = Callable[[str], None]
 
@@ -123,7 +120,7 @@ async def _throughput(pair: _Pair, scale: Scale, tell: Tell) -> Finding:
             tell(f"log: burst at {grown.gigabytes}: {burst.megabytes:.0f} MB/s")
     short = f"{scale.small / 1e6:.0f} to {scale.small / 5e5:.0f} MB"
     what = f"throughput at {at} of log, of that at {short}"
-    return share(what, _LEAST, large[1:], small[1:], "MB/s")
+    return share(what, large[1:], small[1:], "MB/s")
 
 
 async def _restarts(pair: _Pair, scale: Scale, tell: Tell) -> Finding:
@@ -136,7 +133,7 @@ async def _restarts(pair: _Pair, scale: Scale, tell: Tell) -> Finding:
             seconds.append(took)
             tell(f"restart: {grown.gigabytes}: {took.answer:.2f} s, all applied {took.applied:.2f} s")
     what = f"restart with {pair.large.gigabytes} of log, beside one of {pair.small.gigabytes}"
-    found = no_longer_than(what, _MORE, [one.answer for one in large], [one.answer for one in small])
+    found = difference(what, [one.answer for one in large], [one.answer for one in small])
     found.figures["applied"] = {
         "ours": [one.applied for one in large],
         "base": [one.applied for one in small],

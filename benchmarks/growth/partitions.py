@@ -16,8 +16,6 @@ from benchmarks.growth.scale import Scale
 from holdfast.chaos.processes import LocalCluster
 
 _RECORD = 100
-#: The goals, as shares of the speed of few partitions. Keys make small batches, which cost more per record.
-_LEAST, _LEAST_KEYED = 0.9, 0.7
 #: Before it is known how fast it is.
 _WARM_CALLS = 3
 
@@ -68,7 +66,6 @@ async def _compare(
     counted = {load: of[2:] for load, of in bursts.items()}
     found = share(
         f"{scale.many:,} partitions, of {scale.few}: {title}",
-        _LEAST if keys is None else _LEAST_KEYED,
         [burst.rate for burst in counted[many]],
         [burst.rate for burst in counted[few]],
         "records/s",

@@ -10,14 +10,13 @@ from pathlib import Path
 
 import holdfast
 from benchmarks.growth.brokers import even
-from benchmarks.growth.findings import Finding, at_most, not_measured
+from benchmarks.growth.findings import Finding, durations, not_measured
 from benchmarks.growth.scale import Scale
 from holdfast.chaos.net.netns import NamespaceNet, lacking
 from holdfast.chaos.net.port import CLIENTS
 from holdfast.chaos.processes import LocalCluster
 
 _WHAT = "silent partition of the leader, to the first new ack"
-_MOST = 1.5
 _TOPIC = "silent"
 _TIMEOUT = 20.0
 #: The healed broker has heard the others again, and nothing is under way.
@@ -31,7 +30,7 @@ async def findings(directory: Path, scale: Scale, tell: Tell) -> list[Finding]:
     why = lacking()
     if why:
         tell(f"silent: SKIPPED: {why}")
-        return [not_measured(_WHAT, f"≤ {_MOST:g} s", f"skipped: {why}")]
+        return [not_measured(_WHAT, f"skipped: {why}")]
     with _placed(directory) as (cluster, net):
         rounds = _Rounds(cluster, net, tell)
         async with holdfast.connect(cluster.endpoints) as bus:
@@ -39,7 +38,7 @@ async def findings(directory: Path, scale: Scale, tell: Tell) -> list[Finding]:
             for number in range(scale.cuts):
                 await rounds.one(bus, number)
             await rounds.read_back(bus)
-    return [at_most(_WHAT, _MOST, rounds.seconds, rounds.cutting)]
+    return [durations(_WHAT, rounds.seconds, rounds.cutting)]
 
 
 @contextmanager

@@ -24,12 +24,12 @@ from collections.abc import Mapping, Sequence
 from importlib import import_module, metadata
 from pathlib import Path
 
+from benchmarks import disk
 from benchmarks.compare.runner import rotated
 from benchmarks.compare.table import OURS, number, ratio
 from benchmarks.handlers import delays
 from benchmarks.handlers.measuring import measure
 from benchmarks.handlers.rows import ROWS
-from benchmarks.limits import disk
 from benchmarks.options import Option, parse_options, refuse
 from benchmarks.peers.catalog import cluster_class
 from holdfast.chaos.keeper import INTERRUPTED, unwinding

@@ -18,7 +18,6 @@ SYSTEMS = {
     "kafka": "benchmarks.peers.kafka",
     "kafka-fsync": "benchmarks.peers.kafka",
     "redis": "benchmarks.peers.redis",
-    "etcd": "benchmarks.peers.etcd",
 }
 
 #: What the chart calls them, with what tells them apart.
@@ -32,7 +31,6 @@ LABELS = {
     "kafka": "Kafka acks=all, no fsync",
     "kafka-fsync": "Kafka acks=all, fsync",
     "redis": "Redis WAIT 1, fsync on one",
-    "etcd": "etcd",
 }
 
 

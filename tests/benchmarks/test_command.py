@@ -36,4 +36,3 @@ def test_make_lists_a_dozen_targets_and_runs_any_benchmark():
     assert len(make().splitlines()) <= 12 < len(make("help-all").splitlines())
     assert "-m benchmarks compare --quick" in make("-n", "bench", "BENCH_ARGS=--quick")
     assert "-m benchmarks idle-groups" in make("-n", "bench-idle-groups")
-    assert "--kills 2" in make("-n", "bench-limits", "LIMITS_ARGS=--kills 2")

@@ -10,7 +10,7 @@ from tests.benchmarks.machine import MACHINE
 SYSTEMS = {
     "holdfast": System("Holdfast", "fsynced on a majority", True, "0.1"),
     "nats": System("NATS <R3>", "no fsync", False, "2"),
-    "etcd": System("etcd", "fsynced on a majority", True, "3"),
+    "kafka-fsync": System("Kafka", "fsynced on a majority", True, "3"),
 }
 
 

@@ -55,7 +55,7 @@ def test_a_publisher_that_was_behind_is_told() -> None:
     figures = {"p50": 1.0, "p99": 2.0, "rate": 100.0}
     run = document(
         (0, "nats", "latency-half", cell(kept=0.63, **figures)),
-        (0, "etcd", "latency-half", cell(kept=0.99, **figures)),
+        (0, "kafka-fsync", "latency-half", cell(kept=0.99, **figures)),
     )
     assert reasons(run) == {
         ("nats", "latency-half"): "the client published no more than 63% of the rate",

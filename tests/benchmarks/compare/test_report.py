@@ -25,7 +25,7 @@ def _rates(ours: float, theirs: float) -> Document:
     return document(
         (0, "holdfast", "pipelined-100", cell(rate=ours, records=1_000_000)),
         (0, "nats", "pipelined-100", cell(rate=theirs, records=1_000_000)),
-        (0, "etcd", "pipelined-100", failed("not offered by this system")),
+        (0, "kafka-fsync", "pipelined-100", failed("not offered by this system")),
     )
 
 
@@ -46,9 +46,11 @@ def test_holdfast_is_one_and_the_others_are_multiples() -> None:
 def test_a_cell_without_a_figure_says_why_below_the_table(
     reason: str, unsupported: bool, sentence: str
 ) -> None:
-    lines = tables(document((0, "etcd", "pipelined-100", {"failed": reason, "unsupported": unsupported})))
-    assert "| etcd — fsynced on a majority | none (1) |" in lines
-    assert f"(1) For etcd, {sentence}.  " in lines
+    lines = tables(
+        document((0, "kafka-fsync", "pipelined-100", {"failed": reason, "unsupported": unsupported}))
+    )
+    assert "| Kafka — fsynced on a majority | none (1) |" in lines
+    assert f"(1) For Kafka, {sentence}.  " in lines
 
 
 def test_without_holdfast_there_are_no_ratios() -> None:
@@ -60,7 +62,7 @@ def test_without_holdfast_there_are_no_ratios() -> None:
 def test_a_row_of_some_workloads_stands_in_their_tables_only(tmp_path: Path) -> None:
     run = document(
         (0, "nats", "pipelined-100", cell(rate=5.0, records=1)),
-        (0, "etcd", "sequential", cell(p50=1.0, p99=2.0)),
+        (0, "kafka-fsync", "sequential", cell(p50=1.0, p99=2.0)),
     )
     run.systems["nats"] = replace(run.systems["nats"], workloads=frozenset({"pipelined-100"}))
     heads = [line for line in tables(run) if line.startswith(("###", "| NATS"))]
@@ -100,7 +102,7 @@ def test_the_chart_is_well_formed_and_shows_who_does_not_fsync() -> None:
     assert set(bars) == {"bar us", "bar loose"}
     assert float(bars["bar us"].get("width", "0")) > 9 * float(bars["bar loose"].get("width", "0"))
     texts = [text.text for text in root.iter(f"{_SVG}text")]
-    assert {"Holdfast", "NATS JetStream, no fsync", "etcd", "none", "400,000"} <= set(texts)
+    assert {"Holdfast", "NATS JetStream, no fsync", "Kafka acks=all, fsync", "none", "400,000"} <= set(texts)
     assert "prefers-color-scheme: dark" in (root.findtext(f"{_SVG}style") or "")
 
 

@@ -1,6 +1,5 @@
 """Every benchmark runs to its end at a tiny size."""
 
-import os
 import re
 import subprocess
 import sys
@@ -17,9 +16,7 @@ PARTS = {
     "compare": ["--systems=holdfast", "--workloads=sequential"],
     "check": ["--only", "live-groups"],
     "handlers": ["--alone", "--only", "once-by-key", "latency"],
-    "smoke": ["--only=sdk"],
     "growth": ["--only=partitions", "--seconds=0.05"],
-    "limits": ["--only=failover"],
     "costly-conditions": ["--only=small lists"],
 }
 
@@ -29,8 +26,6 @@ PARTS = {
 @pytest.mark.not_with_secure("benchmarks choose their own security")
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_it_prints_figures(name, request):
-    if name in ("limits", "timeline") and "CI" in os.environ:
-        pytest.skip("the profilers start too many processes for CI's time limit")
     if name in ("check", "delivery"):
         request.getfixturevalue("released_tree")
     command = [sys.executable, "-m", "benchmarks", name, "--quick", *PARTS.get(name, ())]

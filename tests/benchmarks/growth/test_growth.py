@@ -10,7 +10,7 @@ import pytest
 import holdfast
 from benchmarks.growth import command, report, scale, silence
 from benchmarks.growth.bursts import Burst, Load
-from benchmarks.growth.findings import at_most, no_longer_than, not_measured, share, table
+from benchmarks.growth.findings import difference, durations, not_measured, share, table
 from benchmarks.growth.offsets import Offsets
 from holdfast import BatchAck
 from tests.benchmarks.machine import MACHINE
@@ -20,11 +20,10 @@ def _ack(partition: int, offset: int, count: int) -> BatchAck:
     return BatchAck("t", partition, offset, count)
 
 
-@pytest.mark.parametrize(("ours", "met"), [([95.0, 10.0, 99.0], True), ([94.9, 94.9, 200.0], False)])
-def test_a_share_is_of_medians_and_tells_its_pairs(ours: list[float], met: bool) -> None:
-    found = share("x", 0.95, ours, [100.0, 100.0, 100.0], "MB/s")
-    assert found.met is met
-    assert found.goal == "≥ 95%"
+@pytest.mark.parametrize(("ours", "told"), [([95.0, 10.0, 99.0], "95.0%"), ([94.9, 94.9, 200.0], "94.9%")])
+def test_a_share_is_of_medians_and_tells_its_pairs(ours: list[float], told: str) -> None:
+    found = share("x", ours, [100.0, 100.0, 100.0], "MB/s")
+    assert found.here.startswith(told)
     assert f"pairs {min(ours):.0f}% … {max(ours):.0f}%" in found.here
     assert found.figures["ours"] == ours
 
@@ -32,45 +31,29 @@ def test_a_share_is_of_medians_and_tells_its_pairs(ours: list[float], met: bool)
 @pytest.mark.parametrize(("ours", "base"), [([], []), ([1.0], [1.0, 2.0])])
 def test_a_share_of_what_are_no_pairs_is_refused(ours: list[float], base: list[float]) -> None:
     with pytest.raises(ValueError, match="no pairs"):
-        share("x", 0.9, ours, base, "MB/s")
+        share("x", ours, base, "MB/s")
 
 
-@pytest.mark.parametrize(("ours", "met"), [([0.9, 1.5, 9.0], True), ([1.6, 1.6, 0.1], False)])
-def test_a_restart_may_take_so_much_longer_and_no_more(ours: list[float], met: bool) -> None:
-    found = no_longer_than("x", 0.5, ours, [1.0, 1.0, 8.0])
-    assert found.met is met
-    assert found.goal == "≤ 0.5 s more"
+@pytest.mark.parametrize(("ours", "told"), [([0.9, 1.5, 9.0], "(+0.50 s)"), ([0.5, 0.5, 9.0], "(-0.50 s)")])
+def test_restarts_are_compared_by_their_medians(ours: list[float], told: str) -> None:
+    assert told in difference("x", ours, [1.0, 1.0, 8.0]).here
 
 
-def test_a_faster_restart_is_no_longer() -> None:
-    assert "(-0.50 s)" in no_longer_than("x", 0.5, [0.5], [1.0]).here
-
-
-@pytest.mark.parametrize(("worst", "met"), [(1.5, True), (1.51, False)])
-def test_of_cuts_the_worst_counts(worst: float, met: bool) -> None:
-    found = at_most("x", 1.5, [0.5, worst, 0.6], [0.1, 0.1, 0.1])
-    assert found.met is met
-    assert "median 0.60 s" in found.here
-    assert found.goal == "≤ 1.5 s, also the worst of 3"
+def test_of_cuts_the_median_and_the_worst_are_told() -> None:
+    assert "median 0.60 s, worst 1.51 s" in durations("x", [0.5, 1.51, 0.6], [0.1, 0.1, 0.1]).here
 
 
 def test_nothing_measured_is_no_success() -> None:
     with pytest.raises(ValueError, match="nothing"):
-        at_most("x", 1.5, [], [])
+        durations("x", [], [])
     with pytest.raises(ValueError, match="nothing"):
-        no_longer_than("x", 0.5, [], [1.0])
+        difference("x", [], [1.0])
 
 
-def test_the_table_names_what_is_met_and_what_is_not() -> None:
-    lines = table(
-        [
-            share("one", 0.9, [1.0], [1.0], "MB/s"),
-            share("two", 0.9, [1.0], [2.0], "MB/s"),
-            not_measured("three", "≤ 1 s", "skipped: a | b\nc"),
-        ]
-    )
-    assert [line.split(" | ")[-1] for line in lines[2:]] == ["met |", "**NOT MET** |", "- |"]
-    assert lines[4] == "| three | ≤ 1 s | skipped: a \\| b c | - |"
+def test_the_table_has_one_line_for_each_finding() -> None:
+    lines = table([share("one", [1.0], [2.0], "MB/s"), not_measured("two", "skipped: a | b\nc")])
+    assert lines[2].startswith("| one | 50.0% ")
+    assert lines[3:] == ["| two | skipped: a \\| b c |"]
 
 
 def test_offsets_follow_each_other_in_every_partition() -> None:
@@ -155,7 +138,7 @@ async def test_without_namespaces_the_cut_is_skipped_aloud(
     monkeypatch.setattr(silence, "lacking", lambda: "network namespaces need root")
     said: list[str] = []
     (found,) = await silence.findings(tmp_path, scale.QUICK, said.append)
-    assert found.met is None
+    assert (found.here, found.figures) == ("skipped: network namespaces need root", {})
     assert said == ["silent: SKIPPED: network namespaces need root"]
 
 
@@ -166,20 +149,20 @@ async def test_a_section_that_fails_does_not_end_the_others(
         raise RuntimeError("no room")
 
     async def whole(*_: object) -> list[object]:
-        return [share("x", 0.9, [1.0], [1.0], "MB/s")]
+        return [share("x", [1.0], [1.0], "MB/s")]
 
     monkeypatch.setattr(command.partitions, "findings", broken)
     monkeypatch.setattr(command.silence, "findings", whole)
     options = command.parse(["--only", "partitions", "--only", "silent", "--directory", str(tmp_path)])
     found, failed = await command.run(options, lambda _: None)
     assert failed == ["partitions"]
-    assert (found[0].here, found[0].met) == ("failed: RuntimeError: no room", None)
-    assert found[1].met
+    assert (found[0].here, found[0].figures) == ("failed: RuntimeError: no room", {})
+    assert found[1].figures["ratio"] == 1
     assert list(tmp_path.iterdir()) == []
 
 
 def test_every_figure_is_kept(tmp_path: Path) -> None:
-    found = [share("one", 0.9, [1.0, 3.0], [1.0, 2.0], "MB/s")]
+    found = [share("one", [1.0, 3.0], [1.0, 2.0], "MB/s")]
     report.write_json(tmp_path / "growth.json", MACHINE, 12.34, found)
     kept = json.loads((tmp_path / "growth.json").read_text())
     assert kept["took"] == 12.3

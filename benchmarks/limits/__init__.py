@@ -1,1 +1,0 @@
-"""The ledger of limits: what the machine allows, what Holdfast reaches of it, and where the time goes."""

@@ -1,1 +1,0 @@
-"""Holdfast alone: publishing, replay, failover and memory."""
