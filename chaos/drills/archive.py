@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from typing import ClassVar
 
 import holdfast
+from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.s3.servers import FileServer, SeaweedFS
@@ -67,7 +68,7 @@ class Archive(Drill):
         """Wait until all is archived, so that the final reads of every broker come from the store."""
         bus = await scene.load.connect()
         await _until_archived(scene, bus)
-        await scene.until(lambda: not scene.load.behind(_LATE_GROUP), _PATIENCE_S, "group-reaches-end")
+        await scene.until_drained(_LATE_GROUP, _PATIENCE_S)
         report = await bus.verify_archive()
         scene.require(report.ok, "archive-unreadable", str(report.damage))
         scene.facts |= {"archived": report.records, "store": type(self._store).__name__}
@@ -76,8 +77,8 @@ class Archive(Drill):
 async def _until_archived(scene: Scene, bus: holdfast.Client) -> None:
     """Wait until the archive holds as many records as the topic has now."""
     wanted = sum(each.end_offset for each in (await bus.topic(scene.load.plan.topic)).partition_info)
-    deadline = scene.now() + _PATIENCE_S
+    progress = Progress(_PATIENCE_S)
     while (status := await bus.archive_status()).topics[0].records < wanted:
-        if scene.now() > deadline:
-            raise DeadlineExceededError(f"{wanted} records are not archived in {_PATIENCE_S:g} s: {status}")
+        if progress.has_stalled(status.topics[0].records):
+            raise DeadlineExceededError(f"the archive stood still before {wanted} records: {status}")
         await scene.settle(0.2)

@@ -54,7 +54,12 @@ class BadDay(Drill):
                 await _break_things(scene, bus, database)
                 self._ordering = False
                 await ordering
-                await scene.until(lambda: self._acked.keys() <= booked().keys(), 60, "healthy-are-handled")
+                await scene.until(
+                    lambda: self._acked.keys() <= booked().keys(),
+                    60,
+                    "healthy-are-handled",
+                    reached=lambda: len(booked()),
+                )
             finally:
                 ordering.cancel()
                 await workers.end()

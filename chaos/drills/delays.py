@@ -8,7 +8,9 @@ from collections import Counter
 from itertools import count, pairwise
 
 import holdfast
+from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.drills.scene import Drill, Scene
+from holdfast.errors import DeadlineExceededError
 
 _DELAYED, _TICKS = "drill.delayed", "drill.ticks"
 _WRITERS = 4
@@ -43,9 +45,13 @@ class Delays(Drill):
                     await scene.target.start(leader)
                     await scene.target.until_serving(leader)
             stop.set()
-        async with asyncio.timeout(_DRAIN_S):
-            while await bus.delayed(_DELAYED, limit=1):
-                await scene.settle(0.1)
+        progress = Progress(_DRAIN_S)
+        while await bus.delayed(_DELAYED, limit=1):
+            if progress.has_stalled(
+                sum(each.end_offset for each in (await bus.topic(_DELAYED)).partition_info)
+            ):
+                raise DeadlineExceededError(f"no delayed record was delivered for {_DRAIN_S:g} s")
+            await scene.settle(0.1)
         await _check_delayed(scene, bus, expected)
         last = (await bus.schedule("drill")).last_at
         await bus.delete_schedule("drill")

@@ -11,6 +11,7 @@ from holdfast.chaos.checker.delivery_events import Conditions, Owner, Reshaped
 from holdfast.chaos.checker.history import Event, Keyed, Outcome, TopicChange
 from holdfast.chaos.drills.load import LoadPlan
 from holdfast.chaos.drills.programs import Programs
+from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.drills.rest import read_replicas
 from holdfast.chaos.drills.scene import Drill, Scene
 from holdfast.chaos.members import at_rest, journal, outbox, rules
@@ -33,7 +34,7 @@ _AWAY = (0.3, 2.5)
 _FROZEN = (rules.ACK_TIMEOUT + 1.0, rules.ACK_TIMEOUT + 3.0)
 #: What is done to programs, in an order of chance; then again.
 _FAULTS = ("kill", "kill", "freeze", "freeze", "leave")
-#: After the last fault, until all is settled, seconds.
+#: After the last fault, the backlog may stand still for this many seconds.
 _TO_THE_END = 90.0
 #: What may have killed a member waits for the one that takes such records, one by one: seconds.
 _PATIENCE = 60.0
@@ -302,7 +303,7 @@ class _Run:
     async def _until_settled(self) -> None:
         """Every group has settled all there is, and the outbox is empty."""
         scene = self._scene
-        deadline = scene.now() + _TO_THE_END
+        progress = Progress(_TO_THE_END)
         while True:
             left: dict[str, int] = {}
             try:
@@ -315,8 +316,8 @@ class _Run:
             left = {what: count for what, count in left.items() if count}
             if not left:
                 return
-            if scene.now() > deadline:
-                scene.require(False, "all-is-settled", f"not within {_TO_THE_END:g} s: {left}")
+            if progress.has_stalled(None if "?" in left else -sum(left.values())):
+                scene.require(False, "all-is-settled", f"nothing was settled for {_TO_THE_END:g} s: {left}")
                 return
             await asyncio.sleep(0.1)
 

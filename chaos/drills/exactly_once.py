@@ -10,6 +10,7 @@ import holdfast
 from holdfast.chaos.demo import flights
 from holdfast.chaos.drills.load import LoadPlan
 from holdfast.chaos.drills.programs import Programs
+from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.pipeline import rows
 from holdfast.chaos.pipeline.judge import Findings, judge
@@ -130,9 +131,9 @@ class ExactlyOnce(Drill):
     async def _until_done(self, scene: Scene, bus: holdfast.Client) -> None:
         garbled = sum(rows.is_garbled(number) for number in range(self.rows))
         wanted = self.rows - garbled
-        deadline = scene.now() + _STALL
-        shown = most = -1
-        while scene.now() < deadline:
+        progress = Progress(_STALL)
+        shown = done = -1
+        while not progress.has_stalled(done):
             try:
                 done = await self.entries(bus)
                 group = await bus.group(self.group)
@@ -141,13 +142,11 @@ class ExactlyOnce(Drill):
                 done = settled = -1  # a broker is away
             if done >= wanted and settled >= wanted:
                 return
-            if done > most:
-                most, deadline = done, scene.now() + _STALL
             if done // 10_000 != shown:
                 shown = done // 10_000
                 scene.say(f"{done:,} of {wanted:,} in the ledger")
             await asyncio.sleep(_LOOK)
-        scene.require(False, "all-is-handled", f"the ledger stood still for {_STALL:g} s: {most} of {wanted}")
+        scene.require(False, "all-is-handled", f"the ledger stood still for {_STALL:g} s: {done} of {wanted}")
 
 
 class Processes(Programs):

@@ -79,6 +79,11 @@ class Load:
         self._replaying: list[asyncio.Task[None]] = []
         self._reads = 0
 
+    @property
+    def topic(self) -> str:
+        """Return the topic of the plan."""
+        return self.plan.topic
+
     def now(self) -> float:
         """Seconds since the load was made."""
         return self._loop.time() - self._zero
@@ -284,15 +289,22 @@ class Load:
         Args:
             slack: so many records of a partition may be left.
         """
-        ends = self._ends()
+        ends, reached = self._ends(), self._reached(group)
+        return [
+            (p, reached.get(p, 0), end) for p, end in sorted(ends.items()) if reached.get(p, 0) + slack < end
+        ]
+
+    def confirmed(self, group: str = GROUP) -> int:
+        """Count the records that a group has durably acknowledged."""
+        return sum(self._reached(group).values())
+
+    def _reached(self, group: str) -> dict[int, int]:
         reached: dict[int, int] = {}
         for member in self.members:
             if member.group == group:
                 for partition, offset in member.committed.items():
                     reached[partition] = max(reached.get(partition, 0), offset)
-        return [
-            (p, reached.get(p, 0), end) for p, end in sorted(ends.items()) if reached.get(p, 0) + slack < end
-        ]
+        return reached
 
     def _ends(self) -> dict[int, int]:
         """The highest acknowledged offset + 1 of each partition of the plan's topic."""

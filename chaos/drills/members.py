@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import holdfast
 from holdfast.chaos.checker.history import Acked, Assigned, Committed, Delivered
-
-if TYPE_CHECKING:
-    from holdfast.chaos.drills.load import Load
+from holdfast.chaos.drills.recorder import Recorder
 
 #: Where a group begins: nothing may be left out, from the very first record on.
 INITIAL: Final = "earliest"
@@ -31,7 +29,7 @@ class Member:
         name: str,
         group: str,
         bus: holdfast.Client,
-        load: Load,
+        load: Recorder,
         *,
         acks: bool,
         reads: Callable[[], bool],
@@ -59,7 +57,7 @@ class Member:
 
     def start(self) -> None:
         self._subscription = self._bus.subscribe(
-            self._load.plan.topic,
+            self._load.topic,
             self.group,
             initial=INITIAL,
             max_in_flight=self._max_in_flight,

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 import holdfast
 from holdfast.chaos.checker.history import Outcome, Publish
+from holdfast.chaos.drills.recorder import Recorder
 from holdfast.errors import CorruptBatchError, DeadlineExceededError, HoldfastError, InvalidArgumentError
-
-if TYPE_CHECKING:
-    from holdfast.chaos.drills.load import Load
 
 #: Records under way, at most: a publisher is bounded as users' programs are.
 _WINDOW = 5000
@@ -29,7 +26,7 @@ class Publisher:
         self,
         name: str,
         bus: holdfast.Client,
-        load: Load,
+        load: Recorder,
         *,
         rate: float,
         burst: int,
@@ -38,7 +35,7 @@ class Publisher:
         topic: str | None = None,
     ) -> None:
         self.name = name
-        self.topic = load.plan.topic if topic is None else topic
+        self.topic = load.topic if topic is None else topic
         self.ends: dict[int, int] = {}
         self._bus = bus
         self._load = load

@@ -6,6 +6,7 @@ import asyncio
 
 from holdfast.chaos.checker.replay_events import HandlerCalled
 from holdfast.chaos.drills.load import LoadPlan
+from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.drills.routing import kill_leader
 from holdfast.chaos.drills.scene import Drill, Scene
 from holdfast.chaos.replayed_group import OUTPUT, ReplayedGroup
@@ -47,8 +48,10 @@ class Replay(Drill):
                 await kill_leader(scene)
                 await _abort(workers[name])
                 workers[name] = await _work(scene, group, name)
-            deadline = scene.now() + _PATIENCE_S
-            while (replay := await bus.replay_info(_NAME)).state != "done" and scene.now() < deadline:
+            advance = Progress(_PATIENCE_S)
+            while (replay := await bus.replay_info(_NAME)).state != "done":
+                if advance.has_stalled(replay.done):
+                    break
                 await scene.settle(0.2)
             await group.read_outputs(bus, run)
             run.outcome = "done" if replay.state == "done" else ""

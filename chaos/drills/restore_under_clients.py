@@ -39,7 +39,13 @@ class RestoreUnderClients(Drill):
             await scene.settle(1.5)
             with scene.fault("restore", "second cluster", "at the address of n1", recovers=False):
                 await asyncio.to_thread(self._restore, cluster, clients, scene)
-                await scene.until(lambda: len(clients.acked) > 80, 60, "restore-stops-client", "no acks")
+                await scene.until(
+                    lambda: len(clients.acked) > 80,
+                    60,
+                    "restore-stops-client",
+                    "no acks",
+                    reached=lambda: len(clients.acked),
+                )
             async with holdfast.connect(cluster.brokers["n1"].endpoint) as judge:
                 for promise, detail in await clients.judge(judge):
                     scene.require(False, promise, detail)

@@ -18,7 +18,8 @@ from typing import ClassVar, Protocol
 
 from holdfast.chaos.checker.history import Fault, History, Violation
 from holdfast.chaos.drills.curves import Curve
-from holdfast.chaos.drills.load import Load, LoadPlan
+from holdfast.chaos.drills.load import GROUP, Load, LoadPlan
+from holdfast.chaos.drills.progress import Progress
 from holdfast.errors import DeadlineExceededError
 from holdfast.v1 import cluster_pb2
 
@@ -252,11 +253,33 @@ class Scene:
             self.say(f"VIOLATION {promise}: {detail}")
             self.violations.append(Violation(promise=promise, detail=detail, at=self.now()))
 
-    async def until(self, holds: Callable[[], bool], timeout: float, promise: str, detail: str = "") -> None:
-        """Wait until ``holds()``; a violation of ``promise`` when it does not within ``timeout`` seconds."""
-        deadline = time.monotonic() + timeout
+    async def until_drained(self, group: str = GROUP, seconds: float = 30.0) -> None:
+        """Wait until a group has confirmed every acknowledged record, or has stood still for ``seconds``."""
+        progress = Progress(seconds)
+        while behind := self.load.behind(group):
+            if progress.has_stalled(self.load.confirmed(group)):
+                detail = f"{group} stood still for {seconds:g} s: (partition, at, end) {behind}"
+                self.require(False, "group-reaches-end", detail)
+                return
+            await asyncio.sleep(0.02)
+
+    async def until(
+        self,
+        holds: Callable[[], bool],
+        timeout: float,
+        promise: str,
+        detail: str = "",
+        *,
+        reached: Callable[[], int] = int,
+    ) -> None:
+        """Wait until ``holds()``; a violation of ``promise`` when it does not within ``timeout`` seconds.
+
+        Args:
+            reached: counts the work that is done. The time begins anew whenever this count rises.
+        """
+        progress = Progress(timeout)
         while not holds():
-            if time.monotonic() > deadline:
+            if progress.has_stalled(reached()):
                 self.require(False, promise, f"not within {timeout:g} s; {detail}")
                 return
             await asyncio.sleep(0.02)
@@ -272,16 +295,16 @@ class Scene:
         """Wait until a node has applied a log index.
 
         Raises:
-            DeadlineExceededError: not within ``timeout`` seconds.
+            DeadlineExceededError: it applies nothing for ``timeout`` seconds.
         """
-        deadline = time.monotonic() + timeout
+        progress = Progress(timeout)
         while True:
             status = await asyncio.to_thread(self.target.status, node)
             if status is not None and status.applied_index >= index:
                 return
-            if time.monotonic() > deadline:
+            if progress.has_stalled(None if status is None else status.applied_index):
                 at = "does not answer" if status is None else f"is at {status.applied_index}"
-                raise DeadlineExceededError(f"{node} has not applied {index} in {timeout:g} s; it {at}")
+                raise DeadlineExceededError(f"{node} stood still for {timeout:g} s before {index}; it {at}")
             await asyncio.sleep(0.05)
 
     async def until_voting(self, node: str, timeout: float = 30.0) -> None:

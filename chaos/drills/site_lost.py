@@ -55,7 +55,13 @@ class SiteLost(Drill):
                     broker.kill()
                 clients.old_cluster_gone = True
                 await _promote(scene, cluster, *west)
-                await scene.until(lambda: len(clients.acked) > 80, 60, "restore-stops-client", "no acks")
+                await scene.until(
+                    lambda: len(clients.acked) > 80,
+                    60,
+                    "restore-stops-client",
+                    "no acks",
+                    reached=lambda: len(clients.acked),
+                )
                 await scene.until(lambda: clients.have_moved, 60, "restore-stops-client", "a client is lost")
             for broker in east:
                 broker.start()

@@ -24,7 +24,6 @@ from holdfast.errors import HoldfastError
 
 _WARM_UP_SECONDS = 1.0
 _AFTER_SECONDS = 0.5
-_DRAIN_SECONDS = 30.0
 
 
 class EndedTarget(Target, Protocol):
@@ -154,7 +153,7 @@ async def _play(drill: Drill, scene: Scene) -> None:
     await scene.settle(_AFTER_SECONDS)
     scene.say("all healthy; waiting for the calls in flight")
     await scene.load.stop_publishing()
-    await _drained(scene)
+    await scene.until_drained()
     await drill.conclude(scene)
     await audit(scene)
     await read_replicas(scene.target, scene.load.plan.topic, scene.history)
@@ -171,18 +170,3 @@ async def audit(scene: Scene) -> None:
                 "all-is-read-back",
                 f"partition {partition} could not be read from {node}: {read.error}",
             )
-
-
-async def _drained(scene: Scene) -> None:
-    """Wait until the group has durably acknowledged everything that was acknowledged to publishers."""
-    load = scene.load
-    deadline = time.monotonic() + _DRAIN_SECONDS
-    while behind := load.behind():
-        if time.monotonic() > deadline:
-            scene.require(
-                False,
-                "group-reaches-end",
-                f"it did not in {_DRAIN_SECONDS:g} s: (partition, at, end) {behind}",
-            )
-            return
-        await asyncio.sleep(0.02)
