@@ -1,7 +1,8 @@
 """``make soak [MINUTES=30]``: use every feature for a long time, and see that nothing grows.
 
 Three real brokers and a standby serve a steady load and the activities. Now and then one broker is killed,
-and comes back with its data or with an empty disk. The run prints each problem at once, and goes on.
+as the leader or as a follower, and comes back with its data or with an empty disk.
+The run prints each problem at once, and goes on.
 The last line is the verdict. The exit status is 1 if something failed, was lost, came twice, made no
 progress, or grew during the last two thirds of the run. Plots and samples are in drill-reports/.
 """
@@ -50,6 +51,8 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
     problems += [f"{each.name} made no progress" for each in soak.activities if not each.passed]
     if any(r.wiped and r.by == "log" for r in watch.returns):
         problems.append("a wiped broker was not fed a snapshot")
+    if not any(r.led for r in watch.returns):
+        problems.append("no leader was killed")
     if not watch.steady:
         problems.append("no broker ran all the time: whether anything grows was not seen")
     notes += [f"PROBLEM {problem}" for problem in problems]
@@ -58,6 +61,7 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
         f"duplicated={ledger.duplicated} rss_mb_first={first[0]:.0f} rss_mb_last={last[0]:.0f} "
         f"disk_mb_first={first[1]:.0f} disk_mb_last={last[1]:.0f} "
         f"catch_up_log_ms={_worst(by_log)} catch_up_snapshot_ms={_worst(by_snapshot)} "
+        f"leaders_killed={sum(r.led for r in watch.returns)} "
         f"problems={len(problems)} flat={'yes' if flat else 'no'}"
     )
     complete = bool(by_log and by_snapshot and load.published)

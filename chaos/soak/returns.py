@@ -24,6 +24,7 @@ class Return:
     Attributes:
         by: ``log`` or ``snapshot``, as its data directory tells.
         wiped: its data had been removed.
+        led: it was the leader when it was killed.
         behind: entries it lacked when it was started.
         catch_up_s: from the start of its process until it had applied what the
             leader had committed one look before.
@@ -36,10 +37,12 @@ class Return:
     by: str
     behind: int
     catch_up_s: float
+    led: bool = False
 
     def __str__(self) -> str:
         return (
-            f"{self.node} back after {self.away_s:.0f} s {'with an empty disk' if self.wiped else 'away'}: "
+            f"{'leader' if self.led else 'follower'} {self.node} back after {self.away_s:.0f} s "
+            f"{'with an empty disk' if self.wiped else 'away'}: "
             f"{self.behind} entries behind, caught up by {self.by} in {self.catch_up_s * 1e3:.0f} ms"
         )
 
@@ -55,6 +58,7 @@ async def away_and_back(
     broker = cluster.brokers[node]
     known = await asyncio.to_thread(_applied, cluster, node)
     reached = 0 if wipe or known is None else known
+    led = await asyncio.to_thread(cluster.wait_leader, timeout) == node
     await asyncio.to_thread(broker.kill)
     before = "" if wipe else str(environment_of(broker))
     await asyncio.sleep(away_s)
@@ -76,7 +80,7 @@ async def away_and_back(
     after = environment_of(broker)
     # A fresh directory begins with environment 1; each snapshot makes another one.
     by_log = after.name == "env-000001" if wipe else str(after) == before
-    return Return(node, at, away_s, wipe, "log" if by_log else "snapshot", behind, took)
+    return Return(node, at, away_s, wipe, "log" if by_log else "snapshot", behind, took, led)
 
 
 def _applied(cluster: LocalCluster, node: str) -> int | None:

@@ -20,8 +20,8 @@ from holdfast.cli.actions.digests import compare_replicas
 from holdfast.client.client import Client
 from holdfast.errors import HoldfastError
 
-#: Every n-th return is with an empty disk.
-_WIPE_EVERY = 3
+#: The killed broker is in turn the leader, a follower that loses its disk, and a follower that keeps it.
+_KILLS = ("leader", "wiped follower", "follower")
 SETTINGS = {
     # A small quota makes a short log (8 MiB of quota an entry), so that it is trimmed all the time.
     "HOLDFAST_QUOTA_BYTES": str(2 << 30),
@@ -102,7 +102,7 @@ class Soak:
         await asyncio.gather(
             self._guard("the load", self.load.run(self._stop)),
             self._guard("the samples", self._sample(max(1.0, min(10.0, self.seconds / 60)))),
-            self._guard("the kills", self._returns(interval, min(20.0, interval / 3))),
+            self._guard("the kills", self._returns(bus, interval, min(20.0, interval / 3))),
             *(activity.run(self._stop, self._report) for activity in self.activities),
         )
         bus.stop()
@@ -140,17 +140,26 @@ class Soak:
             self._say_now(now)
             await asyncio.sleep(interval_s)
 
-    async def _returns(self, interval_s: float, away_s: float) -> None:
-        """Kill always the same broker, so that the memory of the others tells of the whole run."""
-        leader = await asyncio.to_thread(self.cluster.wait_leader, PATIENCE_S)
-        victim = next(node for node in self.cluster.brokers if node != leader)
+    async def _returns(self, bus: Client, interval_s: float, away_s: float) -> None:
+        """Kill always the same broker, so that the memory of the others tells of the whole run.
+
+        To kill a leader, the run first lets that broker lead. Afterwards, it always gives the leadership to
+        the voter that followed at first. So both other voters lead, and fill their caches, in the warm-up.
+        """
+        first = await asyncio.to_thread(self.cluster.wait_leader, PATIENCE_S)
+        victim, successor, *_ = (node for node in self.cluster.brokers if node != first)
         self.watch.restarted.add(victim)
         turn, due = 0, interval_s / 2
         while not await self._stopped_before(due):
+            kind = _KILLS[turn % len(_KILLS)]
             try:
+                if kind == "leader":
+                    await self._hand_over(bus, victim)
+                    await asyncio.sleep(away_s)  # The leader must have work under way when it dies.
                 back = await away_and_back(
-                    self.cluster, victim, away_s, wipe=turn % _WIPE_EVERY == 1, at=self._now()
+                    self.cluster, victim, away_s, wipe=kind == "wiped follower", at=self._now()
                 )
+                await self._hand_over(bus, successor)
             except HoldfastError as error:
                 self._report(error.message)
             else:
@@ -158,6 +167,10 @@ class Soak:
                 say(f"{self._now():.0f} s: {back}")
             turn += 1
             due += interval_s
+
+    async def _hand_over(self, bus: Client, node: str) -> None:
+        if await asyncio.to_thread(self.cluster.wait_leader, PATIENCE_S) != node:
+            await bus.transfer_leadership(node)
 
     async def _stopped_before(self, due: float) -> bool:
         """Wait until ``due``; True when the run ends first (a return takes time, so none is begun late)."""

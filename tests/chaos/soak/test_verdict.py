@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import cast
 
@@ -16,7 +17,7 @@ from .test_watch import watch
 
 def soak(seen: Watch, published: int = 1000) -> Soak:
     for wiped, by in ((False, "log"), (True, "snapshot")):
-        seen.returns.append(Return("n3", 100.0, 10.0, wiped, by, 50, 0.5))
+        seen.returns.append(Return("n3", 100.0, 10.0, wiped, by, 50, 0.5, led=not wiped))
     load = SimpleNamespace(ledger=Ledger(), published=published, unknown=0, longest_gap=0.1)
     routes = SimpleNamespace(name="routes", rounds=5, passed=5)
     return cast(
@@ -40,6 +41,15 @@ def test_a_run_that_shows_nothing_is_not() -> None:
     _, notes, well = verdict(soak(seen))
     assert not well
     assert any("no broker ran all the time" in note for note in notes)
+
+
+def test_a_run_that_killed_no_leader_is_not() -> None:
+    run = soak(watch())
+    run.watch.returns[:] = [replace(each, led=False) for each in run.watch.returns]
+    line, notes, well = verdict(run)
+    assert not well
+    assert " leaders_killed=0 " in line
+    assert "PROBLEM no leader was killed" in notes
 
 
 def test_what_is_acknowledged_and_not_delivered_is_lost() -> None:
