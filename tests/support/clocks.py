@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, ParamSpec
 
 from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
+from holdfast.rpc.node.clock import SystemClock
 
 _P = ParamSpec("_P")
 
@@ -33,8 +35,32 @@ def in_virtual_time(test: Callable[_P, Coroutine[Any, Any, None]]) -> Callable[_
     return run
 
 
+class SkippingClock(SystemClock):
+    """Replaces the running loop's clock. A real broker that gets this clock also follows ``skip_time``."""
+
+    def __init__(self) -> None:
+        self.skipped = 0.0
+        asyncio.get_running_loop().time = self.monotonic  # type: ignore[method-assign]
+
+    def monotonic(self) -> float:
+        return time.monotonic() + self.skipped
+
+    def wall_us(self) -> int:
+        return super().wall_us() + int(self.skipped * 1e6)
+
+
 def skip_time(seconds: float) -> None:
     """Put the running loop's clock forward for good, so that a generous limit ends when the test says so."""
+    clock = getattr(asyncio.get_running_loop().time, "__self__", None)
+    if not isinstance(clock, SkippingClock):
+        clock = SkippingClock()
+    clock.skipped += seconds
+
+
+async def pass_time(seconds: float, step: float = 0.1) -> None:
+    """Let time pass on a real loop without waiting. After each step, timers and sockets get a turn."""
     loop = asyncio.get_running_loop()
-    before = loop.time
-    loop.time = lambda: before() + seconds  # type: ignore[method-assign]
+    end = loop.time() + seconds
+    while loop.time() < end:
+        skip_time(step)
+        await asyncio.sleep(0.002)

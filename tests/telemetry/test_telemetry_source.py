@@ -23,6 +23,7 @@ from holdfast.rpc.telemetry.gauges import (
 from holdfast.storage import configuration, members
 from holdfast.storage.members import MemberRow
 from holdfast.v1 import bus_pb2, groups_pb2, records_pb2, topics_pb2
+from tests.support.clocks import pass_time
 from tests.support.rpc_fakes import Served, make_engine
 
 
@@ -56,8 +57,11 @@ async def test_backlogs_of_topics_that_limit_them() -> None:
     limits = topics_pb2.TopicLimits(backlog=[topics_pb2.BacklogLimit(group="g", max_records=4)])
     request = topics_pb2.CreateTopicRequest(name="t", partitions=1, limits=limits)
     async with Served(make_engine()) as served:
+        refused = served.topics.CreateTopic(request)
+        while not refused.done():  # The broker waits some seconds for the level.
+            await pass_time(1.0)
         with pytest.raises(grpc.aio.AioRpcError, match="feature level 3"):
-            await served.topics.CreateTopic(request)
+            await refused
         writer = served.engine.store.writer()
         level = Configuration((Member("n1"),), LATEST).encode()
         configuration.write_applied(writer, configuration.StoredConfiguration(served.engine.index, level))

@@ -25,6 +25,7 @@ from holdfast.errors import (
 )
 from holdfast.v1 import bus_pb2
 from tests.support.brokers import error_of
+from tests.support.clocks import SkippingClock, pass_time
 from tests.support.delivery_kit import PATIENCE, Node, single
 
 BY_KEY = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=5_000)
@@ -90,7 +91,7 @@ async def rest(bus: holdfast.Client, group: str, count: int) -> list[tuple[int, 
 
 @pytest.mark.slow
 async def test_acks_under_leases_that_are_another_s_or_over(tmp_path: Path) -> None:
-    async with asyncio.timeout(2 * PATIENCE), single(tmp_path) as node, client(node) as bus:
+    async with asyncio.timeout(2 * PATIENCE), single(tmp_path, SkippingClock()) as node, client(node) as bus:
         await fill(bus)
         owner = Raw(node, "owner", definition=BY_KEY, concurrency=1, credits=2)
         await owner.start()
@@ -101,7 +102,7 @@ async def test_acks_under_leases_that_are_another_s_or_over(tmp_path: Path) -> N
         assert await stranger.refusal(owner.lease, 0) == "NOT_DELIVERED"
         assert await owner.refusal(owner.lease, 7) == "NOT_DELIVERED"
         assert await owner.refusal(owner.lease + 5, 0) == "NOT_DELIVERED"
-        await asyncio.sleep(5.5)  # without a sign of life
+        await pass_time(5.5)  # The owner gives no sign of life.
         assert await owner.refusal(owner.lease, 1) == "LEASE_EXPIRED"
         owner.call.cancel()
         stranger.call.cancel()

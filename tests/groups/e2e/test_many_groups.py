@@ -14,6 +14,7 @@ from holdfast.client.model.groups import GroupDefinition
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.results import Completed
 from holdfast.v1 import log_pb2
+from tests.support.clocks import SkippingClock, pass_time
 from tests.support.delivery_kit import Node, single
 from tests.support.waiting import eventually
 from tests.support.work import LineCount
@@ -71,7 +72,7 @@ class Rebalances:
 @pytest.mark.slow
 async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens(tmp_path: Path) -> None:
     """Groups without members are no more than rows; members without records are their heartbeats."""
-    async with single(tmp_path) as node, AsyncExitStack() as stack, asyncio.timeout(60):
+    async with single(tmp_path, SkippingClock()) as node, AsyncExitStack() as stack, asyncio.timeout(60):
         bus = await stack.enter_async_context(client(node))
         await bus.create_topic("orders", partitions=4)
         definition = GroupDefinition(topics=["orders"], ordering="key")
@@ -88,10 +89,10 @@ async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens
             stack.push_async_callback(member.close)
         await eventually(lambda: all(len(member.assignment) == 4 for member in members))
 
-        await asyncio.sleep(1.0)
+        await pass_time(1.0)
         proposals = Proposals(node)
         with LineCount() as work:
-            await asyncio.sleep(5.0)
+            await pass_time(5.0, step=0.01)
         assert not proposals.ops
         # The broker and the members share this thread, and run about 1.1 million lines.
         assert work.lines < 4_000_000
