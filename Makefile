@@ -4,8 +4,9 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
-# Parallel test processes; the tests are written for two cores.
+# The cores to use. Tests wait for disks and elections for almost half of their time, so two share each core.
 JOBS ?= 2
+WORKERS ?= $(shell expr 2 \* $(JOBS))
 PYTEST_ARGS ?=
 # Each run of the tests saves its times here, for `make durations`.
 DURATIONS := .cache/durations
@@ -42,7 +43,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # CI's scripts put promtool and nginx here.
 export PATH := $(PATH):$(CURDIR)/.cache/bin
 
-PYTEST = $(BIN)/python -m pytest -n $(JOBS) --save-durations=$(DURATIONS)/$@.json
+PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --save-durations=$(DURATIONS)/$@.json
 
 # With -k, the tests go on after a failed check, and make fails at the end.
 test: $(READY) ## all checks beside the quick tests, with real brokers, a failover, an upgrade and some seeds
@@ -53,7 +54,7 @@ test-quick: $(READY) ### the quick tests without the checks
 
 test-slow: $(READY) ## the slow tests, and some tests again on secure brokers
 	$(PYTEST) -m "slow and not release" $(PYTEST_ARGS)
-	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(JOBS) $(SECURE_SAMPLE))
+	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(WORKERS) $(SECURE_SAMPLE))
 
 release-check: $(READY) ### the long tests of tools, packaging, other languages and Compose, which CI only samples
 	$(PYTEST) -m "release" $(PYTEST_ARGS)
@@ -62,7 +63,7 @@ durations: $(READY) ### record which tests were slow in the last `make test` and
 	$(BIN)/python -m tests.support.tiers $(DURATIONS)/test-quick.json $(DURATIONS)/test-slow.json
 
 test-secure: $(READY) ### the tests of real brokers, with certificates and permissions for all
-	$(BIN)/python -m pytest --secure -n $(JOBS) $(PYTEST_ARGS) tests/*/e2e
+	$(BIN)/python -m pytest --secure -n $(WORKERS) $(PYTEST_ARGS) tests/*/e2e
 
 check: $(READY) ## lint, format, types (also for macOS and Windows), import rules, generated code
 	$(BIN)/ruff check .

@@ -14,7 +14,7 @@ from statistics import mean
 
 import pytest
 
-SLOW_SECONDS = 0.3
+SLOW_SECONDS = 0.5
 RECORD = Path("tests/durations.txt")
 _HEADER = "# `make durations` writes this file: the seconds of each test that is slow, or is marked slow.\n"
 
