@@ -91,6 +91,7 @@ class Receiver:
         self.answer: bus_pb2.ReceiveResponse | None = None
         self._is_repeated = False  # A repeated call was given that response too.
         self._held = 0  # With fewer records in flight, the receiver has lost some that its row names.
+        self._caller_until = 0.0  # A seek has ended the lease, but the caller may work until this time.
         self._bridge = bridge
         self._live = host.live
         self._changed = changed
@@ -109,7 +110,7 @@ class Receiver:
         """Tell whether the receiver is free to take records for another call."""
         session = self.session
         busy = self._taking or session.holder.in_flight or self._settling
-        return session.welcomed and session.ended is None and not busy
+        return session.welcomed and not (session.ended or busy or self._loop.time() < self._caller_until)
 
     def has(self, request_id: str) -> bool:
         """Tell whether the receiver holds records of the call with this id."""
@@ -244,6 +245,7 @@ class Receiver:
         if self.session.ended is not None:
             raise self.why_ended()
         lease, held = self.session.stored, self.session.holder.in_flight
+        self._caller_until = 0.0
         # Nacks go first, in messages of their own: in an ordered partition they void the acks behind them.
         nacks = [item for item in items if item.is_nack]
         others = [item for item in items if not item.is_nack]
@@ -319,7 +321,9 @@ class Receiver:
     def _listen(self) -> None:
         self._listens = False
         while (told := self._live.next_message(self.session)) is not None:
-            if told.WhichOneof("kind") == "settled":
+            if told.HasField("assignment") and self.session.holder.in_flight < self._held:
+                self._caller_until = self.session.renewed + self._state.definition.ack_timeout_ms / 1000
+            elif told.HasField("settled"):
                 for number in (told.settled.number, *told.settled.also):
                     answer = self._settling.pop(number, None)
                     if answer is not None and not answer.done():
