@@ -138,22 +138,6 @@ async def test_a_breaker_rests_tries_one_and_closes() -> None:
         assert called == [0, 0, 15, *[45] * 5]
 
 
-async def test_attempts_survive_a_restart_of_the_broker() -> None:
-    async with TestBus() as bus:
-        bus.include(app.bill)
-        await bus.publish("orders", app.Order(id=1, price=-1))
-        await bus.settle()
-        bus.restart_broker()
-        await bus.settle()
-        assert bus.attempts("billing") == [1]
-        await bus.advance(3_600)
-        bus.restart_broker()
-        await bus.advance(7_200)
-        assert bus.attempts("billing") == [1, 2, 3]
-        (letter,) = bus.dead_letters("orders.dead")
-        assert len(letter.errors) == 3
-
-
 async def test_what_a_call_says_after_a_restart_counts() -> None:
     gate = asyncio.Event()
 

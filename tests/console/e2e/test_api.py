@@ -333,6 +333,8 @@ async def test_a_token_settles_only_at_its_own_group(http, bus, topic):
     assert {each["token"]: each["error"]["reason"] for each in refused} == dict.fromkeys(
         tokens, "INVALID_ARGUMENT"
     )
+    answer = ok(await http.post(f"/v1/groups/{topic}-other/receive", json={"acks": tokens}))
+    assert answer["refused"] == refused
     assert sum(lag.records for lag in await bus.lag(topic)) == 1
     for call in ("receive", "settle"):
         assert refusal(await http.post(f"/v1/groups/missing/{call}", json={})) == (404, "UNKNOWN_GROUP")

@@ -72,48 +72,6 @@ async def test_a_lost_answer_is_given_again(tmp_path: Path) -> None:
         assert list(await worker.receive(2, request_id="two")) == [b"c"]
 
 
-async def test_what_fails_comes_again_and_others_wait_for_its_key(tmp_path: Path) -> None:
-    async with single(tmp_path) as (_, client):
-        for value, key in ((b"a1", b"a"), (b"a2", b"a"), (b"b1", b"b")):
-            await publish(client, value, key)
-        definition = bus_pb2.GroupDefinition()
-        definition.CopyFrom(KEYED)
-        definition.retry.initial_ms = 1
-        worker = Worker(client.channel, definition)
-        first = await worker.receive()
-        assert sorted(first) == [b"a1", b"b1"]
-        other = asyncio.create_task(worker.receive(wait_ms=MAX_WAIT_MS))
-        failed = bus_pb2.FailedRecord(token=first[b"a1"], error="not yet")
-        assert await worker.settle(first[b"b1"], nacks=[failed]) == []
-        again = await other
-        assert list(again) == [b"a1"]
-        assert await worker.settle(*again.values()) == []
-        assert list(await worker.receive()) == [b"a2"]
-
-
-@pytest.mark.slow
-async def test_records_that_expired_twice_come_again_one_at_a_time(tmp_path):
-    """Any of them may have killed the caller, and must not take the others with it."""
-    async with single(tmp_path) as (_, client):
-        for key in (b"a", b"b", b"c"):
-            await publish(client, key, key)
-        definition = bus_pb2.GroupDefinition(
-            topics=["t"], ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=5_000, retry={"initial_ms": 0}
-        )
-        worker = Worker(client.channel, definition)
-        assert len(await worker.receive()) == 3
-        while not (together := await worker.receive()):
-            pass
-        assert len(together) == 3
-        answers = []
-        while len(answers) < 3:
-            if again := await worker.receive():
-                answers.append(list(again))
-                assert len(again) == 1
-                await worker.settle(*again.values())
-        assert sorted(answers) == [[b"a"], [b"b"], [b"c"]]
-
-
 async def test_callers_share_a_group_with_members(tmp_path: Path) -> None:
     """Two calls have records at once; nobody is given what another one has."""
     async with single(tmp_path) as (_, client):

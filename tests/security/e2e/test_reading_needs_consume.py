@@ -181,3 +181,16 @@ async def test_a_member_gets_no_record_of_a_topic_that_its_group_gains(tmp_path,
             with pytest.raises(grpc.aio.AioRpcError, match=NO_CONSUME):
                 await reading
         await raw.close()
+
+
+async def test_outcomes_in_a_receive_need_the_grants_of_settle(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("pay", "mine")
+        await cluster.admin.publish("pay", b"card")
+        (held,) = await cluster.admin.receive("billing", definition=holdfast.GroupDefinition(topics=["pay"]))
+        other = await cluster.as_("other", "consume group:own", "consume topic:mine")
+        with pytest.raises(PermissionDeniedError, match="billing"):
+            await other.receive(
+                "own", definition=holdfast.GroupDefinition(topics=["mine"]), acks=[held.token]
+            )
+        assert sum(lag.records for lag in await cluster.admin.lag("billing")) == 1

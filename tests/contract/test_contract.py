@@ -1,0 +1,277 @@
+"""What every way to consume promises. The table in docs/build/consuming.md lists where the ways differ."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from holdfast import RejectRecord, Retry
+from holdfast.errors import GroupConflictError
+from tests.contract.ways import ACK_TIMEOUT, InTestBus, Simulated
+
+VERSIONS = [f"{key}{version}" for version in range(6) for key in "abc"]
+
+
+@pytest.fixture(
+    params=["handler", "join", "receive", pytest.param("http", marks=pytest.mark.slow), "testbus"]
+)
+def way(request):
+    return request.param
+
+
+@pytest.fixture(params=["partition", "key"])
+def ordering(request):
+    return request.param
+
+
+def open_world(way, ordering, brokers):
+    return contextlib.closing(
+        InTestBus(way, ordering) if way == "testbus" else Simulated(way, ordering, brokers)
+    )
+
+
+@pytest.fixture
+def world(way, ordering):
+    with open_world(way, ordering, brokers=1) as made:
+        yield made
+
+
+@pytest.fixture
+def cluster(way, ordering):
+    with open_world(way, ordering, brokers=3) as made:
+        yield made
+
+
+def assert_each_key_ends_in_order(world):
+    """A key may go back to an earlier version, but then all later ones follow again."""
+    for key in "abc":
+        versions = [int(value[1]) for value in world.values() if value[0] == key]
+        assert (versions[0], versions[-1]) == (0, 5), world.values()
+        assert all(later <= earlier + 1 for earlier, later in pairwise(versions)), world.values()
+
+
+def failing(world, value, times=99, error=ValueError):
+    async def handle(call):
+        if call.value == value and call.attempt <= times:
+            raise error("the bank is closed")
+
+    world.handle = handle
+
+
+# -- order ---------------------------------------------------------------------------------
+
+
+def test_later_records_wait_for_a_failed_one_and_lose_no_attempt(world):
+    world.define()
+    world.publish("a0", "a1", "a2")
+    failing(world, "a1", times=1)
+    world.start()
+    world.start()
+    world.drain()
+    assert world.attempts() == [("a0", 1), ("a1", 1), ("a1", 2), ("a2", 1)]
+    assert world.calls[2].at - world.calls[1].at >= 1
+
+
+def test_order_survives_a_killed_worker(world):
+    world.define(partitions=2)
+    world.handle = lambda call: world.sleep(0.1)
+    world.start()
+    world.start()
+    world.publish(*VERSIONS)
+    world.until(lambda: "a2" in world.values())
+    world.kill(world.calls[-1].worker)
+    world.drain()
+    assert_each_key_ends_in_order(world)
+
+
+@pytest.mark.slow
+def test_order_survives_the_death_of_the_leader_and_a_worker(cluster):
+    cluster.define(partitions=2)
+    cluster.handle = lambda call: cluster.sleep(0.1)
+    cluster.start()
+    cluster.start()
+    cluster.publish(*VERSIONS)
+    cluster.until(lambda: "a2" in cluster.values())
+    cluster.kill(cluster.calls[-1].worker)
+    cluster.change_leader("crash")
+    cluster.drain()
+    assert_each_key_ends_in_order(cluster)
+
+
+@pytest.mark.parametrize("how", ["crash", "planned"])
+@pytest.mark.slow
+def test_a_live_worker_keeps_its_record_through_a_change_of_leader(cluster, how):
+    cluster.define()
+    cluster.publish("a0", "a1")
+    cluster.handle = lambda call: cluster.sleep(4 if call.value == "a0" else 0)
+    cluster.start()
+    cluster.until(lambda: cluster.calls)
+    cluster.start()
+    cluster.change_leader(how)
+    cluster.drain()
+    assert cluster.attempts() == [("a0", 1), ("a1", 1)]
+    assert cluster.calls[1].at - cluster.calls[0].at >= 4
+
+
+# -- attempts and dead letters -------------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_attempts_survive_a_change_of_leader_and_end_in_a_dead_letter(cluster):
+    cluster.define(attempts=3)
+    cluster.publish("a0", "a1")
+    failing(cluster, "a0")
+    cluster.start()
+    cluster.until(lambda: cluster.calls)
+    cluster.wait(0.5)
+    cluster.change_leader("crash")
+    cluster.drain()
+    assert cluster.attempts() == [("a0", 1), ("a0", 2), ("a0", 3), ("a1", 1)]
+    (letter,) = cluster.dead_letters()
+    assert (letter.value, letter.attempts) == (b"a0", 3)
+    assert letter.errors[-1][1].endswith("the bank is closed")
+
+
+def test_a_rejected_record_is_a_dead_letter_at_once(world):
+    world.define(attempts=3)
+    world.publish("a0", "a1")
+    failing(world, "a0", error=RejectRecord)
+    world.start()
+    world.drain()
+    assert world.attempts() == [("a0", 1), ("a1", 1)]
+    assert [letter.value for letter in world.dead_letters()] == [b"a0"]
+
+
+# -- blame ---------------------------------------------------------------------------------
+
+
+def test_a_crash_costs_no_attempt_of_records_that_did_not_run_alone(world):
+    world.define(attempts=1)
+    world.publish(*VERSIONS)
+    world.handle = lambda call: world.crash(call) if len(world.calls) == 2 else world.sleep(0)
+    world.start()
+    world.drain()
+    assert set(world.attempts()) == {(value, 1) for value in VERSIONS}
+    assert world.dead_letters() == []
+    assert_each_key_ends_in_order(world)
+
+
+def test_a_record_that_kills_workers_is_the_only_dead_letter(world):
+    world.define(attempts=2)
+    world.publish(*VERSIONS)
+    world.handle = lambda call: world.crash(call) if call.value == "b1" else world.sleep(0)
+    world.start()
+    world.drain()
+    assert [letter.value for letter in world.dead_letters()] == [b"b1"]
+    assert world.values().count("b1") <= 2 + 2
+    assert {attempt for value, attempt in world.attempts() if value != "b1"} == {1}
+    assert_each_key_ends_in_order(world)
+
+
+# -- leases --------------------------------------------------------------------------------
+
+
+def test_the_records_of_a_killed_worker_come_again(world):
+    world.define()
+    world.publish("a0")
+    world.handle = lambda call: world.crash(call) if len(world.calls) == 1 else world.sleep(0)
+    world.start()
+    world.drain()
+    first, second = world.calls
+    # Only silence shows that a caller of Receive is dead.
+    wait = ACK_TIMEOUT if world.way in ("receive", "http") else 1.5
+    assert second.at - first.at == pytest.approx(wait, abs=0.5)
+
+
+@pytest.mark.parametrize("way", ["handler", "join", "receive", "http"])
+@pytest.mark.parametrize("ordering", ["key"])
+def test_a_frozen_worker_loses_its_records_after_the_ack_timeout(world):
+    world.define()
+    world.publish("a0", "a1")
+    world.handle = lambda call: world.sleep(1)
+    frozen = world.start()
+    world.until(lambda: world.calls)
+    world.freeze(frozen)
+    world.start()
+    world.drain()
+    assert world.values() == ["a0", "a0", "a1"]
+    assert ACK_TIMEOUT - 0.1 <= world.calls[1].at - world.calls[0].at <= ACK_TIMEOUT + 2
+
+
+@pytest.mark.parametrize("ordering", ["key"])
+def test_only_a_stream_renews_the_lease_of_a_slow_call(world):
+    world.define()
+    world.publish("a0")
+    world.handle = lambda call: world.sleep(2 * ACK_TIMEOUT if len(world.calls) == 1 else 0)
+    world.start()
+    world.start()
+    world.drain()
+    assert len(world.calls) == (2 if world.way in ("receive", "http") else 1)
+
+
+def test_a_call_that_exceeds_the_longest_lease_fails(world):
+    world.define(attempts=1, max_lease=ACK_TIMEOUT, ack_timeout=60)
+    world.publish("a0")
+    world.handle = lambda call: world.sleep(600)
+    world.start()
+    world.drain()
+    (letter,) = world.dead_letters()
+    assert "for more than 5000 ms" in letter.errors[-1][1]
+    assert world.now - world.calls[0].at >= ACK_TIMEOUT
+
+
+# -- operators -----------------------------------------------------------------------------
+
+
+def update(world, **changes):
+    definition = replace(world.do(lambda bus: bus.group("g")).definition, **changes)
+    world.do(lambda bus: bus.put_group("g", definition))
+
+
+def ack_timeout_of(world):
+    return world.do(lambda bus: bus.group("g")).definition.ack_timeout
+
+
+@pytest.mark.parametrize("where", [None, "key != 'c'"])
+def test_an_update_applies_to_running_workers_and_stays(world, where):
+    world.define(attempts=3)
+    failing(world, "b0")
+    world.start()
+    world.publish("a0")
+    world.drain()
+    update(world, ack_timeout=20, retry=Retry(attempts=1), where=where)
+    world.publish("b0", "c0")
+    world.drain()
+    assert sorted(world.values()) == ["a0", "b0"] + ([] if where else ["c0"])
+    assert ack_timeout_of(world) == 20
+
+
+@pytest.mark.parametrize("ordering", ["key"])
+def test_a_worker_that_starts_after_an_update(world):
+    world.define()
+    update(world, ack_timeout=20)
+    world.publish("a0")
+    world.start()
+    if world.way == "join":
+        with pytest.raises(GroupConflictError):
+            world.drain()
+    else:
+        world.drain()
+    assert ack_timeout_of(world) == (ACK_TIMEOUT if world.way in ("handler", "testbus") else 20)
+
+
+def test_a_seek_repeats_the_records_in_order_although_one_is_being_handled(world):
+    world.define()
+    world.publish("a0", "a1", "a2")
+    world.handle = lambda call: world.sleep(1 if call.value == "a1" else 0)
+    world.start()
+    world.start()
+    world.until(lambda: "a1" in world.values())
+    world.do(lambda bus: bus.seek_group("g", "t", "earliest"))
+    world.drain()
+    # A response of Receive has the later records of a partition, and nothing tells its caller of the seek.
+    goes_on = world.way in ("receive", "http") and world.ordering == "partition"
+    assert world.values() == ["a0", "a1", *["a2"] * goes_on, "a0", "a1", "a2"]
