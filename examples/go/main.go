@@ -35,13 +35,14 @@ func main() {
 func consume(ctx context.Context, bus holdfastv1.EventBusClient, request *holdfastv1.ReceiveRequest) {
 	for {
 		request.RequestId = rand.Text() // a retry has the same id, and gets the records of the lost answer
-		records := must(bus.Receive(ctx, request)).Records
-		if len(records) == 0 {
-			return
-		}
-		for _, refused := range must(bus.Settle(ctx, handleAll(records))).Refused {
+		response := must(bus.Receive(ctx, request))
+		for _, refused := range response.GetSettled().GetRefused() {
 			log.Println("not settled, and may come again:", refused.Error.Reason, refused.Token)
 		}
+		if len(response.Records) == 0 {
+			return
+		}
+		request.Settle = handleAll(response.Records) // the next call settles these records
 	}
 }
 

@@ -39,13 +39,12 @@ function handleAll(records) {
 // Handles records until none comes within the request's wait. gRPC retries failed calls: see connect.js.
 async function consume(bus, request) {
   const receive = promisify(bus.Receive.bind(bus));
-  const settle = promisify(bus.Settle.bind(bus));
-  for (;;) {
-    // A retry has the same id, and gets the records of the lost answer.
-    const { records } = await receive({ ...request, request_id: randomUUID() });
+  for (let settle = {}; ; ) {
+    // Each call settles the records of the one before. A retry has the same id, and gets the records of the lost answer.
+    const { records, settled } = await receive({ ...request, settle, request_id: randomUUID() });
+    for (const { token, error } of settled.refused) console.error('not settled, and may come again:', error.reason, token);
     if (records.length === 0) return;
-    const { refused } = await settle(handleAll(records));
-    for (const { token, error } of refused) console.error('not settled, and may come again:', error.reason, token);
+    settle = handleAll(records);
   }
 }
 
