@@ -36,6 +36,7 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.scope import Scope
+from holdfast.client.handlers.solo import THIS_PROCESS, Process
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Around
 from holdfast.client.model.clock import Clock
@@ -110,6 +111,8 @@ class Client(
                 lambda: self._effects.wall_us(),  # noqa: PLW0108 (a TestBus replaces the effects later)
                 links=self.options.trace_context == "links",
                 scope=Scope(self),
+                # In a TestBus and in the simulator, each member stands for a process of its own.
+                process=lambda: THIS_PROCESS if self._effects is REAL else Process(),
             )
         )
         self._closed = False

@@ -430,6 +430,12 @@ async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop
     assert await left() == []
 
 
+async def test_the_page_of_a_group_says_why_records_came_again(shop):
+    await handle(shop, [lambda record: record.ack()] * 3)
+    await shop.bus.seek_group("billing", "orders", "earliest")
+    assert "Delivered again, by cause: seek, 3 records" in words(await get(shop, "/groups/billing"))
+
+
 async def test_a_replay_is_started_followed_paused_and_cancelled(shop):
     await handle(shop, [lambda record: record.ack()] * 3)
     assert (await shop.http.post("/groups/billing/replay", data={"name": "fix"})).status_code == 400

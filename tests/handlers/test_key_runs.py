@@ -247,7 +247,7 @@ async def test_a_record_that_kills_a_quick_worker_is_found(bus, monkeypatch, ord
 
     await publish(bus, before, keys)
     await publish(bus, 1, value=b"kills")
-    for _ in range(6):
+    for _ in range(3 + 2):
         if not bus.members:
             bus.include(handle)
         await bus.advance(30)

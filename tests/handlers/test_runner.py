@@ -801,6 +801,27 @@ async def test_a_commit_refused_because_the_record_is_anothers_costs_nothing(
     assert await connection.until(1) == [(1, "release", "")]
 
 
+async def test_the_timeout_ends_before_the_commit(start: Run) -> None:
+    clock, ledger = VirtualClock(), Ledger()
+
+    @asynccontextmanager
+    async def slowly(records: Sequence[Record]) -> AsyncIterator[str]:
+        async with ledger.open(records) as transaction:
+            yield transaction
+            await clock.sleep(10)
+
+    async def pay(record: Record) -> None:
+        await clock.sleep(record.offset)
+
+    connection = FakeConnection([record(1), record(3)])
+    handler = decorate(pay, semantics="exactly_once", timeout=2, concurrency=2)
+    await start(handler, connection, transaction=slowly, timers=clock)
+    for tenths in range(0, 150, 5):
+        clock.move(tenths / 10)
+        await turns()
+    assert (ledger.ended, connection.outcomes) == (["3 dropped", "1 committed"], {3: "retry"})
+
+
 async def test_the_same_error_from_the_handler_itself_is_a_failure(start: Run) -> None:
     async def pay(record: Record) -> None:
         raise AlreadySettledError("of something else")

@@ -6,12 +6,15 @@ from collections import Counter
 
 import pytest
 
+from holdfast import GroupDefinition, connect
 from holdfast.cli.output import groups as output
 from holdfast.client.model.groups import from_group
 from holdfast.cluster.delivery.events import RecordsReturned
 from holdfast.cluster.state.group_view import group_message
+from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
 from tests.support.live_kit import GROUP, Client, World, definition
+from tests.support.waiting import eventually
 
 A, B = ("t", 0, 0), ("t", 0, 1)
 
@@ -86,3 +89,17 @@ def test_the_command_shows_the_causes(capsys):
     output.show(described(world), as_json=False)
     assert ["death", "10"] in [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
     assert output.as_dict(described(world))["redeliveries"]["death"]["records"] == 10
+
+
+async def test_a_member_tells_a_new_leader_what_it_had_prefetched():
+    client = connect("127.0.0.1:7450")
+    async with TestBus(client) as bus, client:
+        await client.create_topic("t", partitions=1)
+        await client.publish_many("t", range(10))
+        async with client.join("g", GroupDefinition(topics="t")) as member:
+            begun = await member.take(3)
+            session = member.session
+            bus.restart_broker()
+            await eventually(lambda: member.session not in ("", session))
+            await bus.advance(1)
+            assert (len(begun), (await client.group("g")).redeliveries) == (3, {"leader_change": 7})

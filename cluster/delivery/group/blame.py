@@ -24,6 +24,9 @@ from holdfast.v1 import log_pb2
 
 Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 
+#: The error of a record that becomes a suspect ends with these words.
+RUNS_ALONE = "; it runs alone now, and no attempt was charged"
+
 
 class Blame(NamedTuple):
     """Names the records to charge, and for each partition the offset below which records were lost."""
@@ -55,7 +58,7 @@ def for_loss(state: GroupState, session: Session, error: str, *, is_silent: bool
             below = min(partition.flow.lost_below, holder.lost_below.get(partition.key, 0))
             suspects[partition.key] = {at for it in held for at in range(it.first, min(it.end, below))}
             lost_below.append((partition, held[-1].end))
-    return Blame(suspects, SUSPECTED, error, lost_below)
+    return Blame(suspects, SUSPECTED, error + RUNS_ALONE, lost_below)
 
 
 def for_overrun(state: GroupState, session: Session, error: str) -> Blame:

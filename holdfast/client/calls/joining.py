@@ -132,6 +132,7 @@ class MemberCalls(Calls):
         own_topics: bool = False,
         calls: int = 0,
         key_runs: bool = False,
+        announces_suspects: bool = False,
     ) -> bus_pb2.SubscribeStart:
         """Build the first message of a member."""
         return bus_pb2.SubscribeStart(
@@ -150,6 +151,7 @@ class MemberCalls(Calls):
             own_topics=own_topics,
             calls=calls,
             key_runs=key_runs,
+            announces_suspects=announces_suspects,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )
 

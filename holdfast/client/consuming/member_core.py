@@ -123,6 +123,8 @@ class MemberCore:
         self._at = 0  # This many records of the first entry have been taken.
         #: The claims that the welcome has granted. None once the connection has its first assignment.
         self._kept: list[bus_pb2.Holding] | None = []
+        #: The number of records that were not begun when a connection broke, since the last Welcome.
+        self._dropped = 0
         #: The slots to name in the next LetGo.
         self._going: list[int] = []
         #: The number of callers that wait for outcomes to become durable.
@@ -289,7 +291,9 @@ class MemberCore:
             hello.definition.CopyFrom(self.asks_for)
         hello.welcomed = self.view.definition is not None
         hello.history = history
+        self._dropped += 0 if self.records.settled_before else self.records.unbegun
         hello.holding.extend(self.records.disconnect())
+        hello.unsettled = self._dropped + sum(map(len, self.records.claims().values()))
         self.credits.granted, self.credits.paused_there = 0, False
         hello.credits = self.credits.grant(self._records)
         self._kept, self._last_heartbeat_at = [], now
@@ -397,7 +401,7 @@ class MemberCore:
         if records.settled_before != once:  # Semantics never change, so this is a new group.
             records.settled_before, records.open = once, 0
             self.clear_queue()
-        self.asks_for, self._kept = None, list(welcome.kept)
+        self.asks_for, self._kept, self._dropped = None, list(welcome.kept), 0
         if not self.hello.plain:
             self.decisions.append(events.Welcomed(welcome.member_id, welcome.note))
 
@@ -460,7 +464,7 @@ class MemberCore:
         records = self.records
         waiting, begun = records.number(delivery.lease)
         source = Delivery(self.owner, records, waiting.ticket.number, self.leases.sent_us())
-        source.has_backlog = delivery.has_backlog
+        source.has_backlog, source.is_suspect = delivery.has_backlog, delivery.is_suspect
         parts = []
         for stored in delivery.batches[:]:
             self.ahead.came(len(data := stored.batch))

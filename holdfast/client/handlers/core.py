@@ -14,6 +14,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import partial
+from operator import is_
 from types import MappingProxyType
 
 from holdfast.client.consuming.deliveries import break_run
@@ -90,6 +91,10 @@ class RunnerCore:
         self._lingers = False
         #: No call begins until the runner clears this.
         self.awaits_leases = False
+        #: No call begins, because a suspect of this process runs alone.
+        self.is_held = False
+        #: The job of the last delivery, if that was a suspect.
+        self._suspect: Job | None = None
         self._threaded = threaded
         #: The capacity never shrinks, so that records requested earlier are taken and can be given back.
         self._capacity = options.capacity
@@ -175,6 +180,12 @@ class RunnerCore:
         return self._queues.ready and not self._lingers and self._may_begin()
 
     @property
+    def suspect(self) -> Job | None:
+        """Return the suspect that is next, which only ``begin_suspect`` begins; None if there is none."""
+        is_next = self._suspect is not None and self._queues.is_next(self._suspect)
+        return self._suspect if is_next and self._is_open() else None
+
+    @property
     def left(self) -> bool:
         """Tell whether the runner has finished: all outcomes are reported, and no call will begin."""
         return self._phase is _Phase.LEFT
@@ -218,6 +229,7 @@ class RunnerCore:
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
             self._queues.add(job)
+            self._suspect = job if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else None
             if self._options.max_wait and getattr(record[SUBSCRIPTION_FIELD], "has_backlog", False):
                 self._queues.hurry()
         self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
@@ -254,7 +266,9 @@ class RunnerCore:
             self._ending.pop(job, None)
             if error is not None and self.halves(job, error):
                 self._put_back(job, out, in_halves=True)
-            elif isinstance(error, LeaseUnconfirmed) and self._flow_control.flows:
+            elif (
+                isinstance(error, LeaseUnconfirmed) and self._flow_control.flows and job is not self._suspect
+            ):
                 # The records stay here, because brokers count many releases of a record as a failure.
                 self._put_back(job, out, in_halves=False)
             else:
@@ -293,6 +307,14 @@ class RunnerCore:
         out: list[Decision] = []
         self._fill(now, out)
         return out
+
+    def begin_suspect(self, now: float) -> list[Decision]:
+        """Begin the job that ``suspect`` has returned."""
+        return [self._begin(self._queues.take(), now)]
+
+    def release_suspect(self, job: Job) -> list[Decision]:
+        """Give a suspect back if it still waits here."""
+        return [Settle(each.record, LET_GO) for each in self._queues.remove(partial(is_, job), job.queue_id)]
 
     def lost(self, topic: str, partition: int, offset: int) -> list[Decision]:
         """Drop a record that was taken from this member. A running call goes on; its outcome is ignored."""
@@ -405,12 +427,15 @@ class RunnerCore:
             if job is None:
                 self._lingers = True
                 break
-            self._running[job], job.since = None, now
-            self._working += len(job.company) + 1 if job.company else 1
-            if self._options.timeout is not None and (timeout := job.options(self._options).timeout):
-                job.due = now + timeout
-            self._flow_control.begun(job)
-            out.append(Begin(job))
+            out.append(self._begin(job, now))
+
+    def _begin(self, job: Job, now: float) -> Begin:
+        self._running[job], job.since = None, now
+        self._working += len(job.company) + 1 if job.company else 1
+        if self._options.timeout is not None and (timeout := job.options(self._options).timeout):
+            job.due = now + timeout
+        self._flow_control.begun(job)
+        return Begin(job)
 
     def _has_slot(self) -> bool:
         if self.beside is None:
@@ -434,6 +459,9 @@ class RunnerCore:
         return {(job.record.topic, job.record.partition) for job in jobs}
 
     def _may_begin(self) -> bool:
+        return not self.is_held and self._is_open() and (self._suspect is None or self.suspect is None)
+
+    def _is_open(self) -> bool:
         if self._phase is not _Phase.RUNNING:
             return self._keeps and self._phase is _Phase.STOPPING
         return self._flow_control.begins and not self.awaits_leases

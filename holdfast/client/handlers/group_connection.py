@@ -72,6 +72,13 @@ class GroupConnection(Protocol):
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """Extend a record's lease to ``seconds`` from now, whatever becomes of the connection."""
 
+    async def settled(self, timeout: Duration | None = None) -> None:
+        """Wait until the leader has answered all outcomes and extensions so far.
+
+        Raises:
+            HoldfastError: the time is over, or the member has failed.
+        """
+
     def pause(self, *, breaker: bool = False) -> None:
         """Pause delivery until ``resume``."""
 

@@ -93,6 +93,8 @@ class Invoking:
                     handled = not transaction.open
                     raise
                 handled = True
+                if not job.given_up:
+                    job.due = None  # The timeout ends here, because a slow commit is not the record's fault.
         except HoldfastError as error:
             if handled and isinstance(error, _TAKEN):
                 raise RecordTaken(str(error)) from error

@@ -34,7 +34,7 @@ class Prefetch:
     def note_retry(self) -> None:
         """Keep a new worker's size small, because one of the next records may have killed its predecessor.
 
-        Brokers blame a crash on the first unsettled records, so unsent acks would hide the right one.
+        Below feature level 7, brokers blame the first unsettled records, so unsent acks would hide it.
         """
         self._has_seen_retry = True
 

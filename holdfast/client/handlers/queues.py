@@ -79,6 +79,10 @@ class JobQueues:
         """Tell whether a record could be begun."""
         return bool(self._ready)
 
+    def is_next(self, job: Job) -> bool:
+        """Tell whether ``take`` would return this job."""
+        return bool(self._ready) and self._ready[0] is job
+
     def take(self) -> Job:
         """Take the next job to begin; its queue stays busy."""
         self.waiting -= 1
@@ -141,7 +145,7 @@ class JobQueues:
         elif self.by_partition:
             self._ready.append(behind.popleft())
         else:
-            # Brokers blame a crash on the records that were delivered first, so those have to begin first.
+            # Brokers charge an overlong lease to the records that were delivered first, so those begin first.
             insort(self._ready, behind.popleft(), key=_NUMBER)
 
     def trim(self, keep: int, longest_run: int) -> list[Job]:

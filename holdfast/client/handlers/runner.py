@@ -37,6 +37,7 @@ from holdfast.client.handlers.job import (
 from holdfast.client.handlers.pruning import Pruning
 from holdfast.client.handlers.replaying import LEAVE_GRACE, Replaying
 from holdfast.client.handlers.scope import Scope
+from holdfast.client.handlers.solo import Process, Solo
 from holdfast.client.handlers.spans import Spans
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.handlers.threads import Threads
@@ -79,6 +80,7 @@ class Runner:
         join_replay: makes the runner of a named replay, or None if this runner joins no replay.
         live: the runner of the live records, if this one runs a replay beside it.
         scope: what the handlers of the worker share.
+        process: the runners that pause while a suspect runs. By default these are this runner and ``live``.
 
     Attributes:
         joined: the group has accepted this member, and the connection has not failed since.
@@ -99,6 +101,7 @@ class Runner:
         join_replay: Callable[[ReplayOffered], Runner] | None = None,
         live: Runner | None = None,
         scope: Scope | None = None,
+        process: Process | None = None,
     ) -> None:
         self.handler = handler
         self.joined = False
@@ -132,6 +135,8 @@ class Runner:
         }
         self._timers: Timers = timers or self._loop
         self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy, unknown)
+        process = live._solo.process if live else process or Process()
+        self._solo: Solo = Solo(process, self._core, connection, self._timers, self._do, self._spawn)
         self._lease_warnings = LogLimit(1)
         self._lease_wait: asyncio.Task[None] | None = None
         self._calls = Calls(handler.name, self._timers)
@@ -194,6 +199,7 @@ class Runner:
             SystemExit, KeyboardInterrupt: a handler raised it.
         """
         self._main = asyncio.current_task()
+        self._solo.start()
         reader = self._spawn(self._read())
         self._pruning.start()
         try:
@@ -217,9 +223,10 @@ class Runner:
             self._hooks.end()
             self._calls.end()
             self._do(self._core.abort(self._timers.time()))
+            self._solo.end()
             if self._timer is not None:
                 self._timer.cancel()
-            tasks = [reader, *self._workers, *filter(None, [self._lease_wait])]
+            tasks = [reader, *self._workers, *filter(None, [self._lease_wait, self._solo.task])]
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=_LAST_WAIT)
@@ -381,6 +388,8 @@ class Runner:
                     self._hooks.revoked(partition, until)
                 case Leave():
                     self._over.set()
+        if self._core.is_held or self._core.suspect is not None:
+            self._solo.look()
         if self._core.room > 0:
             self._room.set()
         # A batch that waits to be filled may have set the timer for much later.

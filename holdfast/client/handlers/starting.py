@@ -20,6 +20,7 @@ from holdfast.client.handlers.group_setup import (
 )
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scope import Scope
+from holdfast.client.handlers.solo import Process
 from holdfast.client.handlers.subscriber import Handler, Options
 from holdfast.client.model.events import (
     Assigned,
@@ -59,6 +60,7 @@ class Starter:
         links: see ``Spans``.
         make_runner: takes the arguments of ``Runner``.
         pause: see ``GroupSetup``.
+        process: returns the process of a new runner.
     """
 
     topic: Callable[[str], Awaitable[TopicInfo]]
@@ -70,6 +72,7 @@ class Starter:
     make_runner: Callable[..., Runner] = Runner
     pause: Callable[[IsBlocked], Awaitable[None]] = poll_pause
     scope: Scope = field(default_factory=Scope)
+    process: Callable[[], Process] = Process
 
     def start(
         self,
@@ -117,6 +120,7 @@ class Starter:
             lets_go=options.lets_go,
             own_topics=True,
             key_runs=True,
+            announces_suspects=True,
             on_event=heard,
         )
         if replay is None:
@@ -132,6 +136,7 @@ class Starter:
             join_replay=join_replay if handler.for_replays else None,
             live=live,
             scope=self.scope,
+            process=self.process(),
         )
         return runner
 

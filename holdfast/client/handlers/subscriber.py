@@ -437,7 +437,7 @@ def subscriber(
         retry: the number of attempts, and the delays between them.
         dead_letter: the topic for records that are rejected or have failed their last attempt.
         create_dead_letter: whether to create that topic if it is missing.
-        timeout: the maximum duration of a call, in seconds.
+        timeout: the maximum duration of a call, in seconds. It ends when the handler returns.
         breaker: pauses the handler while its records keep failing.
         fatal: exceptions that make the record a dead letter without a retry.
         classify: a function that chooses the outcome of an exception. If it returns None, the default rules

@@ -499,7 +499,7 @@ async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_
             # A machine that is busy adds what it likes; without pings of the broker it takes a minute.
             async with asyncio.timeout(20.0 + 25.0):
                 (again, *_) = await second.take(10)
-            assert (again.offset, again.attempt) == (0, 2)
+            assert (again.offset, again.attempt) == (0, 1)  # It held two records, so neither is charged.
             again.ack()
             await second.close()
         finally:

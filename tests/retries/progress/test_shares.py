@@ -109,3 +109,4 @@ async def test_a_record_that_kills_is_the_only_dead_letter(attempts: int) -> Non
             bus.include(handle)
             await bus.advance(30)
         assert [record.value for record in bus.records("d")] == [b"kills"]
+        assert {record.attempt for record in bus.calls("g") if record.value == b"good"} == {1}
