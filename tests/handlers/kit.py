@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable
+from types import SimpleNamespace
 from typing import Any
 
 from holdfast.client.consuming.consumer import NOTHING
@@ -59,6 +60,7 @@ class FakeConnection:
         self.extended: list[tuple[int, float]] = []
         self.asked: list[int] = []
         self.closed = False
+        self.link = SimpleNamespace()
         self.committed: dict[tuple[str, int], int] = {}
         self.definition: bus_pb2.GroupDefinition | None = None
         self.broker_selects_copies = False
