@@ -23,7 +23,7 @@ from holdfast.settings.topics import PARTITIONS, TOPIC_SETTINGS
 
 
 class _Topics(Kind):
-    remedy = "route the records into a new topic, as docs/build/repartitioning.md describes"
+    remedy = "copy the topic with `holdfast repartition`, as docs/build/repartitioning.md describes"
 
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         return {("topics", topic.name): self.describe(topic) for topic in await bus.topics()}

@@ -28,6 +28,7 @@ from holdfast.cli.commands import (
     push,
     quota,
     recover,
+    repartition,
     replay,
     route,
     schedule,
@@ -113,6 +114,7 @@ app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)
 app.add_typer(schema.app, name="schema", rich_help_panel=_STATE)
 app.add_typer(route.app, name="route", rich_help_panel=_STATE)
+app.add_typer(repartition.app, name="repartition", rich_help_panel=_STATE)
 app.add_typer(cluster.app, name="cluster", rich_help_panel=_STATE)
 app.add_typer(context.app, name="context", rich_help_panel=_STATE)
 app.add_typer(dead_letter.app, name="dead-letter", rich_help_panel=_STATE)

@@ -113,6 +113,7 @@ class Client(
                 scope=Scope(self),
                 # In a TestBus and in the simulator, each member stands for a process of its own.
                 process=lambda: THIS_PROCESS if self._effects is REAL else Process(),
+                routes=self.routes,
             )
         )
         self._closed = False

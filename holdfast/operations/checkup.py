@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import islice
 from typing import TypeVar
 
 from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
@@ -85,6 +86,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*findings.of_outboxes(activity, limit), *findings.of_totals(activity)]
+    groups = await checks.listed(bus.groups(timeout=timeout)) if routes else []
+    found += islice(findings.of_both_ends(routes, groups), limit)
     if checks.failures:
         found.append(Finding("warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")

@@ -5,9 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import product
 from typing import Literal
 
-from holdfast import Activity, ActivitySample, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast import (
+    Activity,
+    ActivitySample,
+    ClusterHealth,
+    GroupInfo,
+    RouteInfo,
+    StuckRecord,
+    Summary,
+    TokenInfo,
+)
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.text.plain_text import preview
 from holdfast.text.rounding import duration
@@ -227,6 +237,16 @@ def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterato
         yield Finding(
             "warn", f"Route {route.name} fails", advice, ("routing",), command("route describe", route.name)
         )
+
+
+def of_both_ends(routes: Sequence[RouteInfo], groups: Sequence[GroupInfo]) -> Iterator[Finding]:
+    """Yield the findings about groups that read a source and the target of one route."""
+    for group, route in product(groups, routes):
+        if group.definition and (warning := group.definition.both_ends_in_words(route)):
+            title, advice = f"Group {group.name} reads both ends of a route", f"The {warning}."
+            yield Finding(
+                "warn", title, advice, ("groups", group.name), command("group describe", group.name)
+            )
 
 
 def _is_failing(route: RouteInfo, now: datetime) -> bool:

@@ -73,6 +73,7 @@ async def groups(test, bus):
     await bus.report_outbox("outbox", "jobs", 0)
     assert (await bus.activity()).samples == ()
     assert not await bus.retries("g")
+    await bus.skip_records("g", "t", 0, [3])
     await bus.restore("g")
     await bus.restore_parked("g")
     await bus.delete_group("g")

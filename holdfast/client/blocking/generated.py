@@ -1507,6 +1507,15 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.settle(acks, nacks=nacks, extensions=extensions, timeout=timeout))
 
+    def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
+        """Settle records of a group without delivering them, in steps. An error keeps earlier steps.
+
+        Raises:
+            AlreadySettledError: the group has settled one of the records.
+            FencedError: the partition has been sought or has changed its owner meanwhile.
+        """
+        self._inner.run(self._client.skip_records(group, topic, partition, offsets))
+
     def start_replay(
         self,
         name: str,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import islice
 from typing import Literal
 
 from holdfast.client.calls.base import Calls
@@ -11,12 +12,15 @@ from holdfast.client.model.groups import RecordPlace, Resolved, RetryingRecord, 
 from holdfast.client.model.monitoring import StuckRecord
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.endpoint import GET_GROUP, TRANSACT, Method
+from holdfast.common.offset_runs import runs_of
 from holdfast.errors import AlreadySettledError, InvalidArgumentError
 from holdfast.text.places import parse_place
-from holdfast.v1 import groups_pb2
+from holdfast.v1 import bus_pb2, groups_pb2
 
 _MAX_MORE = 250
+#: A transaction settles up to 4,096 runs of offsets.
+_MAX_SKIPPED = 4_000
 _RESOLVE: Method[groups_pb2.ResolveRecordRequest, groups_pb2.ResolveRecordResponse] = Method(
     "Groups", "ResolveRecord", groups_pb2.ResolveRecordResponse
 )
@@ -95,6 +99,25 @@ class ResolvingCalls(Calls):
                 done += [Resolved(member or None) for member in (answer.member, *answer.more_members)]
                 del places[: len(answer.more_members)]
         return done
+
+    async def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
+        """Settle records of a group without delivering them, in steps. An error keeps earlier steps.
+
+        Raises:
+            AlreadySettledError: the group has settled one of the records.
+            FencedError: the partition has been sought or has changed its owner meanwhile.
+        """
+        parts = (
+            await self._connected.call(GET_GROUP, groups_pb2.GetGroupRequest(name=group), None)
+        ).partitions
+        fence = next((it.fence for it in parts if (it.topic, it.partition) == (topic, partition)), 0)
+        left = iter(offsets)
+        while step := sorted(set(islice(left, _MAX_SKIPPED))):
+            base, runs = runs_of(step)
+            request = bus_pb2.TransactRequest(transaction_id=self._effects.transaction_id())
+            places = request.consume.add(group=group).places
+            places.add(topic=topic, partition=partition, fence=fence, base=base, runs=runs)
+            await self._connected.call(TRANSACT, request, None)
 
     async def _resolve(
         self,

@@ -17,13 +17,18 @@ from holdfast.client.handlers.group_changes import (
     updated,
 )
 from holdfast.client.handlers.subscriber import Handler, Options
+from holdfast.client.model.groups import GroupDefinition as Definition
+from holdfast.client.model.groups import from_definition
+from holdfast.client.model.routes import RouteInfo
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_GROUP, GET_TOPIC, PUT_GROUP
 from holdfast.client.transport.feature_level import level_of
 from holdfast.common.feature_levels import MEMBER_TOPICS
+from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions import Condition
 from holdfast.errors import (
+    FailedPreconditionError,
     GroupConflictError,
     HoldfastError,
     PermissionDeniedError,
@@ -44,6 +49,7 @@ _MAX_UPDATES = 10
 
 #: Tells whether the cause of a refusal is still there.
 IsBlocked = Callable[[], Awaitable[bool]]
+Routes = Callable[[], Awaitable[list[RouteInfo]]]
 
 
 async def poll_pause(is_blocked: IsBlocked) -> None:
@@ -63,6 +69,7 @@ class GroupSetup:
         alone: the worker serves no other group. Otherwise a handler with a changed filter waits for an
             operator, because its failure would stop the other groups too.
         now_us: the time from which a relative ``start`` counts.
+        routes: lists the cluster's routes.
     """
 
     def __init__(
@@ -73,7 +80,9 @@ class GroupSetup:
         *,
         alone: bool = True,
         now_us: int | None = None,
+        routes: Routes | None = None,
     ) -> None:
+        self._routes = routes
         self._pause = pause
         self._alone = alone
         self._handler = handler
@@ -93,6 +102,11 @@ class GroupSetup:
         if not isinstance(error, GroupConflictError | UnknownTopicError) or self._updates >= _MAX_UPDATES:
             return None
         await self._make_dead_letter_topic(self._handler.options)
+        if isinstance(error, GroupConflictError) and (why := await self._wrong_end(connection)):
+            if self._is_due("the repartitioning"):
+                logger.error("group %s: handler %s waits: %s", self._group, self._handler.name, why)
+            await self._pause(partial(self._is_at_wrong_end, connection))
+            return self._wanted
         if isinstance(error, GroupConflictError):
             try:
                 await self._update(connection)
@@ -132,6 +146,30 @@ class GroupSetup:
         except HoldfastError:
             return False  # The next join creates a deleted group again, or reports the error.
         return group.definition.where != self._wanted.where
+
+    async def _wrong_end(self, connection: Connection) -> str:
+        """Return why the handler must wait, if its group reads the other topic of a repartitioning."""
+        request = groups_pb2.GetGroupRequest(name=self._group)
+        has = (await connection.call(GET_GROUP, request)).definition
+        before, after = from_definition(has), from_definition(updated(has, self._wanted))
+        for route in await routes_around(after, self._routes):
+            if not is_repartitioning(route.name) or not route.topics:
+                continue
+            old, new = route.topics[0], route.to
+            if after.reads(old) and after.reads(new) and before.reads(old) != before.reads(new):
+                if before.reads(new):
+                    return f"the group has moved from {old} to {new}; let the handler name only {new}"
+                return (
+                    f"{new} holds copies of the records of {old}, which the group would handle twice. "
+                    f"Stop the workers of {old}, and run: holdfast repartition move {old} {self._group}"
+                )
+        return ""
+
+    async def _is_at_wrong_end(self, connection: Connection) -> bool:
+        try:
+            return bool(await self._wrong_end(connection))
+        except HoldfastError:
+            return False  # The next join reports the error.
 
     def _is_due(self, subject: str) -> bool:
         """Tell whether to log a subject now, which is the case once a minute."""
@@ -206,6 +244,16 @@ async def _is_missing(connection: Connection, topic: str) -> bool:
     except HoldfastError as error:
         return isinstance(error, UnknownTopicError)  # The next join reports any other error.
     return False
+
+
+async def routes_around(definition: Definition, routes: Routes | None) -> list[RouteInfo]:
+    """Return the routes of which a group could read both ends. A group of one topic needs no call."""
+    if routes is None or (len(definition.topics) < 2 and not definition.patterns):
+        return []
+    try:
+        return await routes()
+    except (FailedPreconditionError, PermissionDeniedError, UnauthenticatedError):
+        return []  # The cluster has no routes yet, or shows none to this worker.
 
 
 def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:

@@ -138,6 +138,7 @@ class Runner:
         process = live._solo.process if live else process or Process()
         self._solo: Solo = Solo(process, self._core, connection, self._timers, self._do, self._spawn)
         self._lease_warnings = LogLimit(1)
+        self._side_tasks: set[asyncio.Task[None]] = set()
         self._lease_wait: asyncio.Task[None] | None = None
         self._calls = Calls(handler.name, self._timers)
         self._hooks = Hooks(
@@ -227,6 +228,7 @@ class Runner:
             if self._timer is not None:
                 self._timer.cancel()
             tasks = [reader, *self._workers, *filter(None, [self._lease_wait, self._solo.task])]
+            tasks += self._side_tasks
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=_LAST_WAIT)
@@ -266,6 +268,11 @@ class Runner:
             self._failure = self._failure or error
         finally:
             self._leaving = None
+
+    def in_background(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine until it ends, or until ``run`` does."""
+        self._side_tasks.add(task := self._spawn(work))
+        task.add_done_callback(self._side_tasks.discard)
 
     def welcomed(self) -> None:
         """Adopt the group's retry and dead-letter policy after joining."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -14,9 +14,11 @@ from holdfast.client.handlers.event_log import EventLog
 from holdfast.client.handlers.group_setup import (
     GroupSetup,
     IsBlocked,
+    Routes,
     filter_warnings,
     other_topics,
     poll_pause,
+    routes_around,
 )
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scope import Scope
@@ -31,11 +33,13 @@ from holdfast.client.model.events import (
     SubscriptionEvent,
     Welcomed,
 )
+from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.effects import REAL
 from holdfast.errors import (
     FailedPreconditionError,
+    HoldfastError,
     PermissionDeniedError,
     TopicExistsError,
     UnauthenticatedError,
@@ -59,7 +63,7 @@ class Starter:
         wall_us: reads the client's clock.
         links: see ``Spans``.
         make_runner: takes the arguments of ``Runner``.
-        pause: see ``GroupSetup``.
+        pause, routes: see ``GroupSetup``.
         process: returns the process of a new runner.
     """
 
@@ -73,6 +77,7 @@ class Starter:
     pause: Callable[[IsBlocked], Awaitable[None]] = poll_pause
     scope: Scope = field(default_factory=Scope)
     process: Callable[[], Process] = Process
+    routes: Routes | None = None
 
     def start(
         self,
@@ -98,6 +103,7 @@ class Starter:
                 has = connection.definition
                 for note in (*other_topics(handler, has), *filter_warnings(handler, has)):
                     event_log.warn_once(note)
+                runner.in_background(self._warn_of_routes(has, event_log))
             _pass_on(event, runner)
 
         def join_replay(offer: ReplayOffered) -> Runner:
@@ -126,7 +132,14 @@ class Starter:
         if replay is None:
             logger.info("group %s: starting %s on %s", options.group, handler.name, ", ".join(options.topics))
             alone = all(other.options.group == options.group for other in beside)
-            setup = GroupSetup(handler, self.make_dead_letter_topic, self.pause, alone=alone, now_us=now_us)
+            setup = GroupSetup(
+                handler,
+                self.make_dead_letter_topic,
+                self.pause,
+                alone=alone,
+                now_us=now_us,
+                routes=self.routes,
+            )
             connection.link.on_refusal = setup.recover
         runner = self.make_runner(
             handler,
@@ -139,6 +152,14 @@ class Starter:
             process=self.process(),
         )
         return runner
+
+    async def _warn_of_routes(self, has: bus_pb2.GroupDefinition, event_log: EventLog) -> None:
+        definition = from_definition(has)
+        # The member reports a lost connection itself, and the next welcome repeats this check.
+        with suppress(HoldfastError):
+            for route in await routes_around(definition, self.routes):
+                if warning := definition.both_ends_in_words(route):
+                    event_log.warn_once(warning)
 
     def _transaction(self, records: Sequence[Record]) -> AbstractAsyncContextManager[Transaction]:
         return settling(self.transaction(), records)

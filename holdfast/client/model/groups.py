@@ -16,12 +16,13 @@ from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.inputs import to_condition
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
-from holdfast.client.model.routes import RecordInRoute, from_record_in_route
+from holdfast.client.model.routes import RecordInRoute, RouteInfo, from_record_in_route
 from holdfast.client.model.times import Duration, moment, seconds_of
 from holdfast.common.missed import group_missed_in_words
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
+from holdfast.headers import ROUTE
 from holdfast.settings.groups import GROUP_SETTINGS, RETRY_SETTINGS
 from holdfast.settings.units import Seconds
 from holdfast.settings.wire import read_field, write_setting
@@ -125,6 +126,20 @@ class GroupDefinition:
         matches = any(fnmatchcase(topic, each) for each in _names(self.patterns))
         left_out = any(fnmatchcase(topic, each) for each in _names(self.exclude))
         return matches and not left_out and topic != self.dead_letter
+
+    def both_ends_in_words(self, route: RouteInfo) -> str:
+        """Return a warning if the group reads a source and the target of a route; otherwise empty text."""
+        if not self.reads(route.to) or ROUTE in str(self.where or ""):
+            return ""
+        # A pattern that the other side matches as text stands for the topics that both read.
+        names = (*route.topics, *_names(self.topics), *route.patterns, *_names(self.patterns))
+        source = next((name for name in names if route.reads(name) and self.reads(name)), None)
+        if source is None:
+            return ""
+        return (
+            f"route {route.name} copies {source} into {route.to}, and the group reads both, so it gets the "
+            f"copied records twice. Read only one of them, or filter with !('{ROUTE}' in headers)"
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
+from fnmatch import fnmatchcase
 from typing import Literal, TypeAlias
 
 from holdfast.client.model.times import moment
@@ -56,6 +57,11 @@ class RouteInfo:
     last_error: str
     last_error_at: datetime | None = None
     exclude: tuple[str, ...] = ()
+
+    def reads(self, topic: str) -> bool:
+        """Tell whether a topic is a source of the route."""
+        matches = any(fnmatchcase(topic, each) for each in self.patterns)
+        return topic in self.topics or (matches and not any(fnmatchcase(topic, it) for it in self.exclude))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,133 @@
+"""Implements ``holdfast repartition``: a topic gets other partitions or keys, as a new topic."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from holdfast.cli.commands.route import NewKey
+from holdfast.cli.framework.confirming import check_given
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.output.printing import note, print_json, print_result, say
+from holdfast.text.shell import command
+from holdfast.text.sizes import counted
+
+app = typer.Typer(no_args_is_help=True, help="Change a topic's partitions or key, by moving to a new topic.")
+
+Old = Annotated[str, typer.Argument(metavar="OLD", help="The name of the old topic.")]
+
+
+class Step(StrEnum):
+    """Names a step that ``status`` can be asked about."""
+
+    PUBLISHERS = "publishers"
+    DELETION = "deletion"
+
+
+@app.command("start")
+def start(
+    old: Old,
+    new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the new topic.")],
+    partitions: Annotated[
+        int | None,
+        typer.Option("--partitions", "-p", min=1, metavar="N", help="The default is the old topic's number."),
+    ] = None,
+    new_key: NewKey = None,
+    dead_letter: Annotated[
+        str | None,
+        typer.Option("--dead-letter", metavar="TOPIC", help="The topic for records that cannot be copied."),
+    ] = None,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    as_json: Json = False,
+) -> None:
+    """Create the new topic with the old one's settings and schema, and the route that fills it."""
+    from holdfast.cli.framework.session import with_client
+    from holdfast.operations.repartition.start import start
+
+    check_given(new_key, "--new-key", "the same key")
+    route = with_client(
+        endpoints,
+        lambda bus: start(bus, old, new, partitions=partitions, new_key=new_key, dead_letter=dead_letter),
+    )
+    text = f"{old} is being copied into {new}; next: {command('repartition status', old)}"
+    print_result(text, {"route": route.name, "to": new}, as_json=as_json)
+
+
+@app.command("move")
+def move(
+    old: Old,
+    group: Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")],
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 60.0,
+    as_json: Json = False,
+) -> None:
+    """Make a group read the new topic, without the records that it has settled.
+
+    The command waits until the group's workers have stopped, and until the route has caught up.
+    """
+    from holdfast.cli.framework.session import with_client
+    from holdfast.operations.repartition.move import move
+
+    moved = with_client(endpoints, lambda bus: move(bus, old, group, timeout=timeout))
+    text = f"moved {group} to {moved.to}, where it has {counted(moved.waiting, 'record')} to handle"
+    print_result(
+        f"{group} already reads {moved.to}" if moved.earlier else text, asdict(moved), as_json=as_json
+    )
+    if moved.retrying:
+        note(f"retrying or parked records begin with their first attempt again: {moved.retrying:,}")
+    if moved.dead_letters:
+        note(
+            f"dead letters from {old} stay listed: {moved.dead_letters:,}; redrive them with --to {moved.to}"
+        )
+
+
+@app.command("status")
+def status(
+    old: Old,
+    before: Annotated[
+        Step | None,
+        typer.Option(
+            "--before",
+            metavar="STEP",
+            help="Exit with 1 if anything is missing before this step: publishers or deletion.",
+        ),
+    ] = None,
+    quiet: Annotated[
+        float,
+        typer.Option(
+            "--quiet-for",
+            parser=parse_seconds,
+            metavar="DURATION",
+            help="The old topic counts as in use until it has had no record for this long.",
+        ),
+    ] = 60.0,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 10.0,
+    as_json: Json = False,
+) -> None:
+    """Show what is missing before publishers may move, and before the old topic may be deleted.
+
+    The command first waits until the route has copied all records that were published so far.
+    """
+    from holdfast.cli.framework.session import with_client
+    from holdfast.operations.repartition.status import status
+
+    found = with_client(endpoints, lambda bus: status(bus, old, quiet=quiet, timeout=timeout))
+    first, later = found.before_publishers, found.before_deletion[len(found.before_publishers) :]
+    lines = [f"before publishers move to {found.to}:" if first else f"publishers may move to {found.to}"]
+    lines += [f"  {each}" for each in first]
+    if later:
+        lines += [f"before {old} is deleted:", *(f"  {each}" for each in later)]
+    elif not first:
+        lines += [f"{old} may be deleted:", f"  {command('topic delete', old)}"]
+        lines += [f"  {command('route delete', found.route)}"]
+    if as_json:
+        print_json(asdict(found))
+    for line in () if as_json else lines:
+        say(line)
+    if before is not None and (first if before is Step.PUBLISHERS else found.before_deletion):
+        raise typer.Exit(1)

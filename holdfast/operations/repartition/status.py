@@ -1,0 +1,86 @@
+"""Says what is missing before publishers may move to the new topic, and before the old topic may go."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from dataclasses import dataclass
+from datetime import timedelta
+
+from holdfast import Client, RouteInfo
+from holdfast.errors import DeadlineExceededError
+from holdfast.operations.repartition.move import count_failed, definition_of
+from holdfast.operations.repartition.start import find_route
+from holdfast.text.rounding import duration
+from holdfast.text.shell import command
+from holdfast.text.sizes import counted
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """Holds a sentence for each missing step. ``before_deletion`` includes ``before_publishers``."""
+
+    route: str
+    to: str
+    before_publishers: list[str]
+    before_deletion: list[str]
+
+
+async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float = 10.0) -> Status:
+    """Return the missing steps.
+
+    Args:
+        quiet: the old topic counts as in use until it has had no record for so many seconds.
+        timeout: the seconds to wait until the route has copied all records that were published so far.
+    """
+    route = await find_route(bus, old)
+    first = [each async for each in _of_route(bus, route, timeout)]
+    first += [each async for each in _of_readers(bus, old, route)]
+    return Status(route.name, route.to, first, first + [each async for each in _of_writers(bus, old, quiet)])
+
+
+async def _of_route(bus: Client, route: RouteInfo, timeout: float) -> AsyncIterator[str]:
+    try:
+        route = await bus.wait_for_route(route.name, timeout=timeout)
+    except DeadlineExceededError as late:
+        yield late.message
+    if route.dead_letter and (failed := await count_failed(bus, route)):
+        redrive = command("dead-letter redrive", route.dead_letter)
+        yield f"the route has {counted(failed, 'dead letter')}; fix the cause, and run: {redrive}"
+    if lost := route.missed + (0 if route.dead_letter else route.errors):
+        yield f"the route has not copied {counted(lost, 'record')}: {command('route describe', route.name)}"
+
+
+async def _of_readers(bus: Client, old: str, route: RouteInfo) -> AsyncIterator[str]:
+    for listed in await bus.groups():
+        if definition_of(listed if listed.definition else await bus.group(listed.name)).reads(old):
+            yield f"group {listed.name} reads {old}: {command('repartition move', old, listed.name)}"
+    for other in await bus.routes():
+        if other.name != route.name and other.reads(old) and not other.reads(route.to):
+            yield (
+                f"route {other.name} reads {old}; when nothing else is missing here and the publishers have "
+                f"stopped, add {route.to} to its sources"
+            )
+
+
+async def _of_writers(bus: Client, old: str, quiet: float) -> AsyncIterator[str]:
+    recent = bus.replay_batches(
+        old, start=timedelta(seconds=quiet), time_basis="append", linearizable=True, on_missed=lambda _: None
+    )
+    async with aclosing(recent):
+        if await anext(recent, None) is not None:
+            yield f"{old} has got records within the last {duration(quiet)}; move its publishers"
+    if await bus.delayed(old, limit=1):
+        yield f"delayed records wait for {old}: {command('delayed list', old)}"
+    for schedule in await bus.schedules():
+        if schedule.topic == old:
+            yield f"schedule {schedule.name} publishes to {old}; set it again with the new topic"
+    for other in await bus.routes():
+        if old in (other.to, other.dead_letter):
+            yield f"route {other.name} publishes to {old}; set it again with the new topic"
+    for group in await bus.groups():
+        if group.definition and group.definition.dead_letter == old:
+            yield f"group {group.name} sends its dead letters to {old}; give it another dead-letter topic"
+    for table, topic, rows in (await bus.activity()).set_aside:
+        if topic == old:
+            yield f"outbox {table!r} has set aside {counted(rows, 'row')} for {old}; resend or delete them"
