@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 from asyncio.subprocess import PIPE, Process
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from holdfast.chaos.drills.scene import Scene
 from holdfast.chaos.keeper import Keeper
@@ -17,10 +18,18 @@ class Programs:
 
     Attributes:
         log_name: where all of them write what they have to say.
+        environment: additional variables of the processes that start from now on.
         died: (name, process id, exit status) of those.
     """
 
-    def __init__(self, scene: Scene, module: str, arguments: Sequence[str]) -> None:
+    def __init__(
+        self,
+        scene: Scene,
+        module: str,
+        arguments: Sequence[str],
+        environment: Mapping[str, str] | None = None,
+    ) -> None:
+        self.environment = dict(environment or {})
         self.log_name = str(scene.directory / f"{module.rpartition('.')[2]}.log")
         self.died: list[tuple[str, int, int]] = []
         self._scene = scene
@@ -77,6 +86,7 @@ class Programs:
             stdin=PIPE if pipe else None,
             stdout=PIPE if pipe else self._log,
             stderr=self._log,
+            env=os.environ | self.environment,
             start_new_session=True,
         )
         self._running[name] = process

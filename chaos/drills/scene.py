@@ -118,8 +118,8 @@ class Drill:
     settings: ClassVar[Mapping[str, str]] = {}
     plan: ClassVar[LoadPlan] = LoadPlan()
     size: ClassVar[int] = 3
-    #: A run that is not over by then has failed.
-    limit_seconds: float = 120.0
+    #: A run that is not over by then has failed. With None, the drill itself must notice a stall.
+    limit_seconds: float | None = 120.0
 
     def unable(self, target: Target) -> str:
         """Why it cannot run here; empty: it can. Asked before anything is started.
