@@ -28,6 +28,7 @@ from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import origin
+from holdfast.common.repartitioning import original_of
 from holdfast.database.names import check_table
 from holdfast.errors import InvalidArgumentError
 from holdfast.inbox.statements import Statements, Steps
@@ -93,13 +94,20 @@ class Marks:
 
         A redriven copy is judged by its own position, because its original is often behind the horizon. It
         gets a mark there too, so that the horizon passes the copy when its marks are deleted.
+
+        A copy that `holdfast repartition` has made is also judged by its original.
         """
+        source = original_of(record.headers)
+        known = None if source is None else (yield sql.of_original, self._at(*source))
+        if known is not None and known < 0 and not record.redriven:
+            raise self._expired(record, "POSITION")
         own = self._at(record.topic, record.partition, record.offset, record.append_time_us)
         marked = yield sql.begin, own
         if not marked and (horizon := (yield sql.refusing, own)) is not None:
-            raise self._expired(record, horizon)
+            raise self._expired(record, horizon + 1)
         if marked and (original := self.mark(record)) != own:
             marked = yield sql.mark_origin, original
+        marked = marked and (known is None or known < 0)
         if marked:
             self._skips, self._warn_at = 0, _MANY_SKIPS
         else:
@@ -115,10 +123,10 @@ class Marks:
             gone += yield sql.prune, values
         return gone
 
-    def _expired(self, record: Record, horizon: int) -> MarkExpiredError:
+    def _expired(self, record: Record, forward: int | str) -> MarkExpiredError:
         # Lists of dead letters show only the first 200 bytes, so both ways out come before the details.
         seek = f"holdfast group seek GROUP --topic {record.topic} --partition {record.partition}"
-        mistake, command = "seek forward", f"{seek} --to {horizon + 1}"
+        mistake, command = "seek forward", f"{seek} --to {forward}"
         if record.replay:
             mistake, command = "cancel the replay", f"holdfast group replay cancel {record.replay}"
         return MarkExpiredError(

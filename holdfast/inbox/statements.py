@@ -50,6 +50,11 @@ WHERE NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK}) AND NOT EXISTS (SELECT 
 """
 _MARK_ORIGIN = f"{_INSERT} VALUES ({_NEW_MARK}) {_UNLESS_THERE}"
 _REFUSING = f"SELECT max(off) FROM {_COVERING} AND NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK})"
+# The original's time of append is not known, so `append_us` is a lower bound. A negative result is a horizon.
+_OF_ORIGINAL = """SELECT max(part) FROM {table}
+WHERE consumer = :consumer AND topic = :topic AND append_us >= :append_us
+AND (part = :part AND off = :off OR part = -1 - CAST(:part AS integer) AND off >= :off)
+"""
 
 _OLD = "consumer = :consumer AND topic = :topic AND part = :part AND off < :floor AND at <= {past}"
 _ADD_HORIZON = f"""
@@ -70,7 +75,7 @@ DELETE FROM {{table}} AS mark WHERE {_OLD} AND EXISTS (
     SELECT 1 FROM {_HORIZONS} AND horizon.off >= mark.off AND horizon.append_us >= mark.append_us
 )
 """
-_STEPS = (_BEGIN, _MARK_ORIGIN, _REFUSING, _ADD_HORIZON, _DROP_HORIZONS, _PRUNE)
+_STEPS = (_BEGIN, _MARK_ORIGIN, _REFUSING, _OF_ORIGINAL, _ADD_HORIZON, _DROP_HORIZONS, _PRUNE)
 
 
 class Statements(NamedTuple):
@@ -80,6 +85,7 @@ class Statements(NamedTuple):
     begin: str
     mark_origin: str
     refusing: str
+    of_original: str
     add_horizon: str
     drop_horizons: str
     prune: str

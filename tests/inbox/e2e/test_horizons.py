@@ -37,9 +37,11 @@ class Ledger:
     def sql(self, text):
         return getattr(self.db, "exec_driver_sql", self.db.execute)(text)
 
-    def judge(self, offset, append_us=1_000, *, topic="payments", partition=0):
+    def judge(self, offset, append_us=1_000, *, topic="payments", partition=0, headers=()):
         try:
-            new = self.inbox.begin(self.db, Record(topic, partition, offset, None, b"", 0, append_us))
+            new = self.inbox.begin(
+                self.db, Record(topic, partition, offset, None, b"", 0, append_us, headers)
+            )
         except MarkExpiredError:
             return "refused"
         return "new" if new else "skipped"
@@ -74,6 +76,26 @@ def test_only_records_behind_the_horizon_are_refused(ledger):
     assert ledger.judge(0, partition=1) == ledger.judge(0, topic="orders") == "new"
     other = Ledger(type(ledger.inbox)("audit", table=ledger.inbox.table), ledger.db)
     assert other.judge(0) == "new"
+
+
+def test_a_copy_of_a_repartitioning_is_judged_by_its_original(ledger):
+    def copy(offset, original, route="repartition.payments.5"):
+        header = "holdfast-route", f"{route}/payments/0/{original}".encode()
+        return ledger.judge(offset, 9_000_000, topic="payments.v2", headers=(header,))
+
+    assert [ledger.judge(offset, 5_000_000) for offset in (0, 1, 3)] == ["new"] * 3
+    ledger.prune(1)
+    assert [copy(10 + offset, offset) for offset in range(5)] == [
+        "refused",
+        "skipped",
+        "new",
+        "skipped",
+        "new",
+    ]
+    assert [copy(10, 0), copy(12, 2)] == ["refused", "skipped"]
+    assert [copy(20, 0, "other"), copy(21, 1, "other")] == ["new"] * 2
+    later = "repartition.payments.6"
+    assert [copy(30, 0, later), copy(31, 1, later)] == ["new"] * 2, "the marks are of an earlier topic"
 
 
 def test_a_prune_that_deletes_nothing_refuses_nothing(ledger):
