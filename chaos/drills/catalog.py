@@ -42,6 +42,7 @@ ORDER = (
     "bad-day",
     "exactly-once",
     "exactly-once-postgres",
+    "parcels",
     "routing",
     "repartition",
     "delays",
