@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
-from pathlib import Path
 
-_TICKS = os.sysconf("SC_CLK_TCK")
+from holdfast.chaos import proc
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,15 +27,13 @@ class Usage:
 
 def usage(pids: Iterable[int]) -> Usage:
     """The sum over those of the processes that live."""
-    cpu = written = anonymous = 0
+    cpu, written, anonymous = 0.0, 0, 0
     for pid in pids:
-        folder = Path("/proc") / str(pid)
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            fields = (folder / "stat").read_text().rpartition(")")[2].split()
-            cpu += sum(map(int, fields[11:15]))  # utime, stime, cutime, cstime
-            written += _field(folder / "io", "write_bytes:")
-            anonymous += _field(folder / "status", "RssAnon:") * 1024
-    return Usage(cpu / _TICKS, written, anonymous)
+            cpu += proc.cpu_seconds(pid, with_children=True)
+            written += proc.written_bytes(pid)
+            anonymous += proc.anonymous_bytes(pid)
+    return Usage(cpu, written, anonymous)
 
 
 def processor_seconds(pid: int) -> float:
@@ -59,13 +55,5 @@ def proportional_bytes(pids: Iterable[int]) -> int:
     total = 0
     for pid in pids:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            total += _field(Path("/proc") / str(pid) / "smaps_rollup", "Pss:") * 1024
+            total += proc.proportional_bytes(pid)
     return total
-
-
-def _field(path: Path, name: str) -> int:
-    """The number after ``name`` at a line's start; 0 when there is none (a process that is ending)."""
-    for line in path.read_text().splitlines():
-        if line.startswith(name):
-            return int(line.split()[1])
-    return 0

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from holdfast.chaos import released
+from holdfast.chaos import proc, released
 from holdfast.errors import InternalError
 from holdfast.rpc.node.caller import Port, at_port
 
@@ -106,17 +106,7 @@ class BrokerProcess:
 
     def rss_anon_bytes(self) -> int:
         """The process's own memory, without the map's pages (Linux)."""
-        for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
-            if line.startswith("RssAnon:"):
-                return int(line.split()[1]) * 1024
-        raise InternalError("this system does not report RssAnon")
-
-    def written_bytes(self) -> int:
-        """Bytes this run of the process caused to be written to disk (Linux)."""
-        for line in Path(f"/proc/{self.pid}/io").read_text().splitlines():
-            if line.startswith("write_bytes:"):
-                return int(line.split()[1])
-        raise InternalError("this system does not report written bytes")
+        return proc.anonymous_bytes(self.pid)
 
     def _signal(self, number: signal.Signals) -> None:
         if self._process is not None and self._process.poll() is None:

@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from holdfast.chaos import proc
 from holdfast.chaos.compose import Compose, find_compose
 from holdfast.chaos.drills.target import empty
 from holdfast.chaos.ports import free_ports
@@ -182,10 +183,7 @@ class ComposeTarget:
         return self._data[node]
 
     def memory(self, node: str) -> int:
-        for line in Path(f"/proc/{self.pid(node)}/status").read_text().splitlines():
-            if line.startswith("RssAnon:"):
-                return int(line.split()[1]) * 1024
-        raise HoldfastError("this system does not report RssAnon")
+        return proc.anonymous_bytes(self.pid(node))
 
     def log_tail(self, node: str, lines: int = 20) -> str:
         if node not in self._ids:

@@ -66,12 +66,13 @@ def _x(line: Timeline, at: float) -> float:
     return _LEFT + _PLOT * min(max(at / max(line.end, 0.1), 0.0), 1.0)
 
 
-def _text(x: float, y: float, words: str, more: str = "") -> str:
+def svg_text(x: float, y: float, words: str, more: str = "") -> str:
+    """Return a text element; ``more`` holds further attributes."""
     return f'<text x="{x:.1f}" y="{y:.1f}" {more}>{escape(words)}</text>'
 
 
 def _title(top: float, words: str) -> str:
-    return _text(_LEFT, top - 7, words, 'class="title"')
+    return svg_text(_LEFT, top - 7, words, 'class="title"')
 
 
 def _rows(faults: Sequence[Fault]) -> list[list[Fault]]:
@@ -115,7 +116,7 @@ def _faults(line: Timeline, top: float) -> list[str]:
             # Towards the right edge there is room on the left only.
             late = begin > _LEFT + _PLOT * 0.8
             parts.append(
-                _text(
+                svg_text(
                     begin + (width - 3 if late else 3),
                     y + 10,
                     label,
@@ -147,7 +148,7 @@ def _leaders(line: Timeline, top: float, height: float) -> list[str]:
     parts = [_title(top, "who leads (term)")]
     for number, node in enumerate(line.nodes):
         y = top + 16 * number
-        parts.append(_text(_LEFT - 6, y + 11, node, 'text-anchor="end"'))
+        parts.append(svg_text(_LEFT - 6, y + 11, node, 'text-anchor="end"'))
         parts.append(f'<line class="grid" x1="{_LEFT}" x2="{_LEFT + _PLOT}" y1="{y + 15}" y2="{y + 15}"/>')
     for node, term, begin, end in bands(line.leaders):
         if node not in line.nodes:
@@ -159,7 +160,7 @@ def _leaders(line: Timeline, top: float, height: float) -> list[str]:
             f'width="{_span(line, begin, end):.1f}" height="13">'
             f"<title>{escape(node)} leads term {term}, {begin:.2f} s to {end:.2f} s</title></rect>"
         )
-        parts.append(_text(_x(line, begin) + 3, y + 11, str(term), 'class="on"'))
+        parts.append(svg_text(_x(line, begin) + 3, y + 11, str(term), 'class="on"'))
     return parts
 
 
@@ -210,8 +211,8 @@ def _latency(line: Timeline, top: float, height: float) -> list[str]:
                 parts.append(f'<circle class="{name}" cx="{x}" cy="{height_of}" r="1.6"/>')
             else:
                 parts.append(f'<polyline class="{name}" points="{points}"/>')
-    parts.append(_text(_LEFT + _PLOT - 4, top + 12, "p99", 'class="p99 key" text-anchor="end"'))
-    parts.append(_text(_LEFT + _PLOT - 34, top + 12, "p50", 'class="p50 key" text-anchor="end"'))
+    parts.append(svg_text(_LEFT + _PLOT - 4, top + 12, "p99", 'class="p99 key" text-anchor="end"'))
+    parts.append(svg_text(_LEFT + _PLOT - 34, top + 12, "p50", 'class="p50 key" text-anchor="end"'))
     return parts
 
 
@@ -243,7 +244,7 @@ def _box(top: float, height: float) -> list[str]:
 def _tick(y: float, words: str) -> list[str]:
     return [
         f'<line class="grid" x1="{_LEFT}" x2="{_LEFT + _PLOT}" y1="{y:.1f}" y2="{y:.1f}"/>',
-        _text(_LEFT - 6, y + 4, words, 'text-anchor="end"'),
+        svg_text(_LEFT - 6, y + 4, words, 'text-anchor="end"'),
     ]
 
 
@@ -253,7 +254,7 @@ def _seconds(line: Timeline, top: float, bottom: float) -> list[str]:
     for number in range(int(line.end / step) + 1):
         x = _x(line, number * step)
         parts.append(f'<line class="grid" x1="{x:.1f}" x2="{x:.1f}" y1="{top}" y2="{bottom}"/>')
-        parts.append(_text(x, bottom + 16, f"{number * step:g} s", 'text-anchor="middle"'))
+        parts.append(svg_text(x, bottom + 16, f"{number * step:g} s", 'text-anchor="middle"'))
     return parts
 
 

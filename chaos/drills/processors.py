@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from holdfast.chaos import proc
 from holdfast.chaos.drills.scene import Target
 from holdfast.chaos.drills.target import LocalTarget
 
@@ -78,7 +79,6 @@ def _busy_seconds() -> float:
 
 def _seconds_of(pid: int) -> float:
     try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return proc.cpu_seconds(pid)
     except OSError:
         return 0.0  # it has ended by now
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

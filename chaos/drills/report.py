@@ -11,7 +11,7 @@ from holdfast.chaos.drills import curves
 from holdfast.chaos.drills.plot import Timeline, draw, quantile
 from holdfast.chaos.drills.stage import Outcome
 
-_STYLE = """
+STYLE = """
 :root { color-scheme: light dark; --ink: #1c2330; --soft: #5d6878; --paper: #ffffff; --line: #d5dae1;
   --fault: #d64545; --acks: #1f6fb2; --p50: #2a8c5c; --p99: #b9770e; --good: #22804f; --bad: #b3261e; }
 @media (prefers-color-scheme: dark) { :root { --ink: #e4e8ee; --soft: #9aa5b4; --paper: #14181f;
@@ -65,7 +65,7 @@ def render(outcome: Outcome, *, summary: str, command: str, began: str, history_
         "<!DOCTYPE html>",
         '<html lang="en"><head><meta charset="utf-8"/>',
         '<meta name="viewport" content="width=device-width, initial-scale=1"/>',
-        f"<title>drill {escape(outcome.name)}: {verdict[1]}</title><style>{_STYLE}</style></head><body>",
+        f"<title>drill {escape(outcome.name)}: {verdict[1]}</title><style>{STYLE}</style></head><body>",
         f'<h1>{escape(outcome.name)}: <span class="{verdict[0]}">{verdict[1]}</span></h1>',
         f'<p>{escape(summary)}. <span class="soft">{escape(began)}, {outcome.took:.1f} s.</span></p>',
         f"<pre>{escape(outcome.line())}</pre>",

@@ -14,6 +14,7 @@ from typing import Any
 import grpc
 import lmdb
 
+from holdfast.chaos import proc
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import InternalError
@@ -47,7 +48,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
         return None
     try:
         status = cluster.status(node_id, timeout=_TIMEOUT_S)
-        rss, cpu = broker.rss_anon_bytes(), cpu_seconds(broker.pid)
+        rss, cpu = broker.rss_anon_bytes(), proc.cpu_seconds(broker.pid)
         disk, free_pages, rows = _tables(broker)
         counts = held_by(broker.pid) | {"metric series": _series(broker)}
     except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
@@ -76,13 +77,7 @@ def own_rss_anon() -> int:
     """This process's own memory: the load generator's, mostly the client library's."""
     # A closed client leaves reference cycles, and Python seldom collects old ones by itself.
     gc.collect()
-    return _status_bytes(os.getpid(), "RssAnon:")
-
-
-def cpu_seconds(pid: int) -> float:
-    """Processor time a process has used so far."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return proc.anonymous_bytes(os.getpid())
 
 
 def held_by(pid: int) -> dict[str, int]:
@@ -102,13 +97,6 @@ def _series(broker: BrokerProcess) -> int:
     with closing(HTTPConnection(broker.env["HOLDFAST_TELEMETRY_PROMETHEUS"], timeout=_TIMEOUT_S)) as page:
         page.request("GET", "/metrics")
         return sum(line.startswith(b"holdfast_") for line in page.getresponse())
-
-
-def _status_bytes(pid: int, name: str) -> int:
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith(name):
-            return int(line.split()[1]) * 1024
-    raise InternalError(f"this system does not report {name}")
 
 
 def _tables(broker: BrokerProcess) -> tuple[int, int, dict[str, int]]:

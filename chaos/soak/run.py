@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable
 from pathlib import Path
 
+from holdfast.chaos import proc
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
@@ -107,7 +108,7 @@ class Soak:
         )
         bus.stop()
         await worker
-        self.own_cpu = probe.cpu_seconds(os.getpid()) / self._now()
+        self.own_cpu = proc.cpu_seconds(os.getpid()) / self._now()
         await self._guard("the comparison of the replicas", self._compare_digests(bus))
 
     async def _guard(self, name: str, work: Awaitable[None]) -> None:

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from holdfast.chaos.soak.plot import Mark, Panel, Point
+from holdfast.chaos.drills.curves import Curve, Mark, Point
+from holdfast.chaos.soak.plot import panel
 from holdfast.chaos.soak.probe import MB, NodeSample
 from holdfast.chaos.soak.returns import Return
 from holdfast.chaos.soak.slope import Trend, judge
@@ -89,7 +90,7 @@ class Watch:
             for at, memory in self.client:
                 out.write(msgspec.json.encode({"at": round(at, 1), "client_rss_anon": memory}) + b"\n")
 
-    def panels(self) -> list[Panel]:
+    def panels(self) -> list[Curve]:
         """For the report."""
         base = [(t, float(s.last_log_index - s.first_log_index)) for t, s in self._leader()]
         rate = [
@@ -105,14 +106,14 @@ class Watch:
             if table not in _OF_THE_LOG
         }
         return [
-            Panel("Own memory (RssAnon)", "MB", dict(memory)),
-            Panel("Data file, allocated", "MB", {node: self.disk_mb(node) for node in self.nodes}),
-            Panel(
+            panel("Own memory (RssAnon)", "MB", dict(memory)),
+            panel("Data file, allocated", "MB", {node: self.disk_mb(node) for node in self.nodes}),
+            panel(
                 "Data in it",
                 "MB",
                 {node: [(t, s.used / MB) for t, s in samples] for node, samples in self.nodes.items()},
             ),
-            Panel(
+            panel(
                 "Free pages inside the data file",
                 "",
                 {
@@ -120,18 +121,18 @@ class Watch:
                     for node, samples in self.nodes.items()
                 },
             ),
-            Panel("Rows of the leader: log and indexes", "", {**leader_rows, "log length": base}),
-            Panel("Rows of the leader: what groups, producers and topics hold", "", dict(small_rows)),
-            Panel("Records acknowledged per second", "/s", {"acknowledged": rate}),
+            panel("Rows of the leader: log and indexes", "", {**leader_rows, "log length": base}),
+            panel("Rows of the leader: what groups, producers and topics hold", "", dict(small_rows)),
+            panel("Records acknowledged per second", "", {"acknowledged": rate}),
             *(
-                Panel(name.capitalize(), "", {node: self.count(node, name) for node in self.nodes})
+                panel(name.capitalize(), "", {node: self.count(node, name) for node in self.nodes})
                 for name in _COUNT_ALLOWANCES
             ),
-            Panel("Outside the brokers", "", dict(self.counts)),
+            panel("Outside the brokers", "", dict(self.counts)),
         ]
 
     def marks(self) -> list[Mark]:
-        return [Mark(r.at, str(r), "#d62728" if r.wiped else "#888") for r in self.returns]
+        return [Mark(r.at, str(r)) for r in self.returns]
 
     def _leader(self) -> list[tuple[float, NodeSample]]:
         samples = [(t, s) for line in self.nodes.values() for t, s in line if s.leads]

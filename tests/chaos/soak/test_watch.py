@@ -5,7 +5,8 @@ import weakref
 from pathlib import Path
 from xml.etree import ElementTree
 
-from holdfast.chaos.soak.plot import Mark, Panel, page
+from holdfast.chaos.drills.curves import Mark
+from holdfast.chaos.soak.plot import page, panel
 from holdfast.chaos.soak.probe import NodeSample, own_rss_anon
 from holdfast.chaos.soak.watch import Watch
 from holdfast.storage.port import Table
@@ -79,7 +80,7 @@ def test_the_page_is_whole_and_fetches_nothing() -> None:
 
 def test_a_gap_between_samples_stays_a_gap() -> None:
     line = [(0.0, 1.0), (5.0, 1.0), (100.0, 1.0), (105.0, 1.0)]
-    assert page("t", [], [Panel("p", "MB", {"a": line})], []).count("<polyline") == 2
+    assert page("t", [], [panel("p", "MB", {"a": line})], []).count("<polyline") == 2
 
 
 def test_samples_are_saved(tmp_path: Path) -> None:
@@ -93,7 +94,7 @@ def test_garbage_does_not_count_as_memory_of_the_clients(monkeypatch) -> None:
     cycle = Watch()
     cycle.returns.append(cycle)
     garbage = weakref.ref(cycle)
-    monkeypatch.setattr("holdfast.chaos.soak.probe._status_bytes", lambda *_: int(garbage() is not None))
+    monkeypatch.setattr("holdfast.chaos.proc.anonymous_bytes", lambda *_: int(garbage() is not None))
     assert own_rss_anon() == 1
     del cycle
     assert own_rss_anon() == 0
