@@ -13,7 +13,10 @@ from holdfast.chaos.processes import LocalCluster
 from tests.support.forked_starts import OWN_VARIABLES
 from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="other systems have only true starts")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform != "linux", reason="other systems have only true starts"),
+]
 both_ways = pytest.mark.parametrize("forked", [True, pytest.param(False, marks=pytest.mark.true_starts)])
 COMMAND = [sys.executable, "-m", "holdfast.cli"]
 
@@ -101,6 +104,15 @@ def test_a_released_broker_and_other_variables_get_a_true_start(tmp_path):
             assert b"holdfast.cli\0serve" in eventually_sync(Path(f"/proc/{broker.pid}/cmdline").read_bytes)
         finally:
             cluster.kill_all()
+
+
+def test_a_fork_inherits_what_the_test_has_changed(tmp_path, monkeypatch):
+    for name in ("first", "second"):
+        monkeypatch.setenv("SOME_VARIABLE", name)
+        with LocalCluster(tmp_path / name, size=1) as cluster:
+            pid = cluster.brokers["n1"].pid
+            assert is_fork(pid)
+            assert f"SOME_VARIABLE={name}\0".encode() in Path(f"/proc/{pid}/environ").read_bytes()
 
 
 def test_no_import_reads_a_variable_that_differs_between_forks():

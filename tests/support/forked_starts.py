@@ -30,6 +30,7 @@ _PLAIN = {
 }  # fmt: skip
 #: A longer command line might not fit into one request.
 _MAX_CHARACTERS = 8192
+_MAX_SERVERS = 10
 _PR_SET_CHILD_SUBREAPER = 36
 _true_start = subprocess.Popen._execute_child
 
@@ -72,7 +73,7 @@ class ForkedStarts:
 
     def __init__(self):
         self._wanted = True
-        self._environment, self._inherited = _shared(os.environ), _inherited()
+        self._python = _of_python(os.environ)
         self._servers = {}
         self._lock = threading.Lock()
 
@@ -92,7 +93,9 @@ class ForkedStarts:
         request = {
             "arguments": words,
             "folder": str(folder.resolve()),
-            "variables": {name: str(environment[name]) for name in environment.keys() - self._environment},
+            "variables": {
+                name: str(environment[name]) for name in environment if name.startswith(OWN_VARIABLES)
+            },
             "new_session": given["start_new_session"],
         }
         ends = given["p2cread"], given["c2pwrite"], given["errwrite"]
@@ -107,8 +110,8 @@ class ForkedStarts:
         return (
             all(given[name] == value for name, value in _PLAIN.items())
             # The variables of a released commit differ, for example.
-            and _shared(environment) == self._environment
-            and _inherited() == self._inherited
+            and _shared(environment) == _shared(os.environ)
+            and _of_python(environment) == self._python
             and folder.is_dir()
             # `python -m` prefers a package in the current folder.
             and (folder.resolve() == _ROOT or not (folder / "holdfast").exists())
@@ -118,10 +121,14 @@ class ForkedStarts:
         is_broker = words[:1] == ["serve"]
         # Forks share the seed of their hashes. The brokers of a cluster must not, or a replicated rule that
         # depends on the order of a set would go unnoticed.
-        key = options, is_broker and environment.get("HOLDFAST_NODE_ID", "n1")
-        if key not in self._servers:
-            modules = _BROKER_MODULES if is_broker else _COMMAND_MODULES
-            self._servers[key] = Server(options, modules, self._environment)
+        node = is_broker and environment.get("HOLDFAST_NODE_ID", "n1")
+        # Tests and libraries change what a child inherits, and a fork inherits it from its server.
+        shared = _shared(environment)
+        key = options, node, frozenset(shared.items()), _inherited()
+        modules = _BROKER_MODULES if is_broker else _COMMAND_MODULES
+        self._servers[key] = self._servers.pop(key, None) or Server(options, modules, shared)
+        if len(self._servers) > _MAX_SERVERS:
+            self._servers.pop(next(iter(self._servers))).close()  # This one was unused for the longest time.
         return self._servers[key]
 
     def close(self):
@@ -147,11 +154,15 @@ def _shared(environment):
     return {name: value for name, value in environment.items() if not name.startswith(OWN_VARIABLES)}
 
 
+def _of_python(environment):
+    return {name: value for name, value in environment.items() if name.startswith("PYTHON")}
+
+
 def _inherited():
     """Read the limits, the umask and the processors that a child would inherit now."""
     status = Path("/proc/thread-self/status").read_text().splitlines()
     lines = [line for line in status if line.startswith(("Umask", "Cpus_allowed"))]
-    return lines, Path("/proc/self/limits").read_text()
+    return *lines, Path("/proc/self/limits").read_text()
 
 
 @contextmanager
