@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from copy import copy
-from itertools import combinations, product, starmap
+from itertools import chain, combinations, product, starmap
 from typing import Any
 
 from holdfast.schemas.documents import DEFINITIONS, TYPE_NAMES, children, constants, resolve, to_text
@@ -70,25 +70,23 @@ def _simplify(rules: Rules, tag: object) -> None:
         rules["required"] = sorted(required)
     if rules.keys() == {"type", "additionalProperties"} and rules["additionalProperties"] == {}:
         del rules["additionalProperties"]
-    if "oneOf" in rules and "anyOf" not in rules and _are_told_apart(rules["oneOf"], tag):
-        rules["anyOf"] = rules.pop("oneOf")
+    if "oneOf" in rules and "anyOf" not in rules:
+        tagged = [[_requiring(tag, it) for it in _alternatives(each)] for each in rules["oneOf"]]
+        if all(all(starmap(are_disjoint, product(*pair))) for pair in combinations(tagged, 2)):
+            del rules["oneOf"]
+            rules["anyOf"] = list(chain(*tagged))
     if "anyOf" in rules:
         members = {to_text(member): member for each in rules["anyOf"] for member in _alternatives(each)}
         rules["anyOf"] = [members[text] for text in sorted(members)]
 
 
-def _are_told_apart(members: list[Any], tag: object) -> bool:
-    """Tell whether no value fits two members. Writers send a tag even if it has a default."""
-
-    def with_tags(member: Any) -> Any:
-        if not member:
-            return member
-        fields = member.get("properties", {})
-        tags = [name for name, field in fields.items() if name == tag or getattr(field, "is_written", False)]
-        return member | {"required": [*member.get("required", ()), *tags]}
-
-    nested = [list(map(with_tags, _alternatives(each))) for each in members]
-    return all(all(starmap(are_disjoint, product(*pair))) for pair in combinations(nested, 2))
+def _requiring(tag: object, member: Any) -> Any:
+    """Make a member require its union's tag, because a value without the tag could fit several members."""
+    if not member or not isinstance(tag, str) or tag not in member.get("properties", ()):
+        return member
+    member = copy(member)
+    member["required"] = sorted({tag, *member.get("required", ())})
+    return member
 
 
 def _alternatives(schema: Any) -> list[Any]:

@@ -310,3 +310,12 @@ def test_members_of_one_of_that_share_a_tag_are_not_taken_for_alternatives():
     first = {"type": "object", "properties": {"type": {"const": "a", "default": "a"}}}
     both_fit = {"oneOf": [first, first | {"required": ["n"]}], "discriminator": {"propertyName": "type"}}
     assert "oneOf" in normal_form(both_fit)
+
+
+def test_a_tagged_union_cannot_read_values_that_may_lack_its_tag():
+    a, b = ({"type": "object", "properties": {"type": {"const": tag}}} for tag in "ab")
+    union = to_text({"oneOf": [a, b], "discriminator": {"propertyName": "type"}})
+    # The value {} fits both members, so the union refuses it.
+    for old in (a, {"anyOf": [a, b]}, {"type": "object", "properties": {}}):
+        assert not can_read(union, to_text(old))
+    assert can_read(union, to_text(a | {"required": ["type"]}))
