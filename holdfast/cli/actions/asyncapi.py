@@ -13,7 +13,7 @@ from ruamel.yaml.scalarstring import DoubleQuotedScalarString
 
 from holdfast import Client, GroupDefinition, Handler
 from holdfast.cli.output.printing import note
-from holdfast.errors import InvalidArgumentError, PermissionDeniedError
+from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.documents import target
 from holdfast.schemas.draft7 import NamedSchemas, unused_name
 from holdfast.schemas.python_types import document_of
@@ -41,23 +41,14 @@ class Document:
     async def add_cluster(self, bus: Client, timeout: float) -> None:
         """Add the topics, schemas and groups that the caller may see."""
         for topic in await bus.topics(timeout=timeout):
-            if topic.name.startswith("_"):
-                continue
             self._cluster_topics.append(topic.name)
             self._channel(topic.name)["x-partitions"] = topic.partitions
-            try:
-                schema = await bus.schema(topic.name, timeout=timeout)
-            except PermissionDeniedError as error:
-                note(f"topic {topic.name} is described without its schema: {error}")
-                continue
-            if schema is not None:
+            if (schema := await bus.schema(topic.name, timeout=timeout)) is not None:
                 self._declared[topic.name] = {
                     message["name"]: self._add_message(topic.name, message)
                     for message in self._messages(schema.document, topic.name)
                 }
         for group in await bus.groups(timeout=timeout):
-            if group.name.startswith("_"):
-                continue
             definition = group.definition
             if definition is None:
                 read = {each.topic for each in (await bus.group(group.name, timeout=timeout)).partitions}

@@ -101,7 +101,7 @@ def describe(tmp_path, monkeypatch, capsys):
 @pytest.fixture(scope="module")
 def cluster(endpoint):
     with hf.connect_sync(endpoint) as bus:
-        for topic in ("orders", "parts.eu", "parts.us", "written"):
+        for topic in ("_drafts", "orders", "parts.eu", "parts.us", "written"):
             bus.create_topic(topic, partitions=2)
         bus.set_schema("written", WRITTEN)
         bus.create_group(
@@ -157,7 +157,7 @@ def test_types_of_one_name_and_recursive_types_keep_their_rules(describe):
 def test_a_cluster_is_described_with_the_rules_of_its_schemas(describe, cluster):
     document = json.loads(describe(*cluster, "--json"))
     assert yaml.safe_load(describe(*cluster)) == document
-    assert sorted(document["channels"]) == ["orders", "parts.eu", "parts.us", "written"]
+    assert sorted(document["channels"]) == ["_drafts", "orders", "parts.eu", "parts.us", "written"]
     assert reads(document) == {("audit", "parts.eu"): ["Value"], ("audit", "written"): ["written"]}
     converted, stored = validator(document, "written", "written"), jsonschema_rs.validator_for(WRITTEN)
     values = [{"title": each} for each in ("NO", "1e3", "yes")] + [{"pair": [1]}]
