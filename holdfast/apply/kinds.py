@@ -40,6 +40,7 @@ class _Topics(Kind):
         return self.describe(await bus.change_topic(name, **arguments))
 
     def is_under_way(self, change: Change, present: Table | None) -> bool:
+        # The first change of any run makes the brokers create this topic.
         return change.before is None and change.keys[1] == "holdfast.audit"
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
@@ -130,7 +131,7 @@ class _Schedules(Kind):
 class _Quotas(Kind):
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         if named is not None and all(keys[0] != "quotas" for keys in named):
-            return {}  # A refused call would appear in the audit trail.
+            return {}  # The brokers would log a refused call.
         return {
             ("quotas", each.identity, *(("topics", each.topic) if each.topic else ())): self.describe(each)
             for each in await bus.quotas()

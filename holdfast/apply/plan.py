@@ -144,7 +144,7 @@ async def _survey(
         return *await _read(bus, named), []
     unchecked = []
     with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants.
-        # A refused call would appear in the audit trail, so the caller asks first.
+        # The brokers would log a refused call, so the caller asks first.
         if not (await bus.check_access("", *ADMINISTER)).allowed:
             unchecked = [each for each in ("quotas", "grants") if all(keys[0] != each for keys in named)]
     present, hidden = await _read(bus, None, skipped=unchecked)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Collection
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -77,7 +79,8 @@ class Schemas(Kind):
         if key == "file":
             return {"document": Json().format(read_schema(folder / self.value(table, key)))}
         if key == "type":
-            proposal = Proposal(import_object(self.value(table, key)))
+            with redirect_stdout(sys.stderr):  # What a module prints would spoil the output of --json.
+                proposal = Proposal(import_object(self.value(table, key)))
             return {key: table[key], "document": Json().format(json.loads(proposal.text))}
         return {key: table[key]}
 

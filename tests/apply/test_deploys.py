@@ -53,8 +53,8 @@ async def test_a_type_is_recognized_in_the_words_of_release_0_5(bus):
     assert (await bus.schema("parcels")).version == 1
 
 
-async def test_only_the_key_type_imports_code(bus, tmp_path, monkeypatch):
-    (tmp_path / "parcel_events.py").write_text("Event = 7")
+async def test_only_the_key_type_imports_code(bus, tmp_path, monkeypatch, capsys):
+    (tmp_path / "parcel_events.py").write_text("Event = 7; print(Event)")
     monkeypatch.syspath_prepend(tmp_path)
     for line, problem in {
         'file = "parcel_events:Event"': "file: .*No such file",
@@ -69,6 +69,7 @@ async def test_only_the_key_type_imports_code(bus, tmp_path, monkeypatch):
     with pytest.raises(ConfigurationError, match="cannot be made from 7"):
         await planned(bus, 'schemas.parcels.type = "parcel_events:Event"')
     del sys.modules["parcel_events"]
+    assert capsys.readouterr() == ("", "7\n")
 
 
 @pytest.mark.parametrize("strict", [False, True])

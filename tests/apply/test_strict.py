@@ -7,7 +7,7 @@ from tests.apply.kit import EXAMPLE, apply, empty_cluster, exported, passes, pla
 #: A commit adds these options and grants to the entries of the example.
 COMMIT = """
     topics.chores = {compact_after = "1h", priority = "bulk", backlog = "dunning=5"}
-    topics."rentals.bulk" = {retention = "1h", idempotency_ttl = "1h"}
+    topics."rentals.bulk" = {retention = "1h", retention_size = "1GiB", idempotency_ttl = "1h"}
     schemas.rentals.mode = "warn"
     routes.bulk = {new_key = "json.id", dead_letter = "rentals.dead"}
     schedules.stocktake = {paused = true, key = "k", timezone = "Europe/Berlin", headers = {a = "b"}}
@@ -20,6 +20,9 @@ COMMIT = """
     first_backoff = "5m"
     fair_by = "key"
     tenant_rate = 5
+    tenant_concurrency = 2
+    max_lease = "1m"
+    ack_timeout = "1m"
     max_unacked = 500000
     start = "latest"
 """
