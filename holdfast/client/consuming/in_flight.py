@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from itertools import groupby, repeat
-from operator import countOf, is_, itemgetter
+from operator import countOf, itemgetter
 from typing import NamedTuple
 
 from holdfast.client.consuming.record_states import (
@@ -26,21 +27,19 @@ from holdfast.common.offset_runs import offsets_of, runs_of
 from holdfast.errors import LeaseExpiredError
 from holdfast.v1 import bus_pb2
 
-#: These getters return a record's (topic, partition), its partition, its offset and its delivery.
-_PLACE = itemgetter(0, 1)
-_PARTITION = itemgetter(1)
 _OFFSET = itemgetter(2)
-_SOURCE = itemgetter(SUBSCRIPTION_FIELD)
 
 #: If a partition has more late acks than this, all are forgotten, and their records are handled again.
 MAX_LATE = 200_000
 
+#: In Python 3.11, reading a member of an Enum costs as much as a call.
+_WAITING, _BEGUN, _CLAIMED, _UNCLAIMED = State.WAITING, State.BEGUN, State.CLAIMED, State.UNCLAIMED
 #: In these states a record is *open*: it is leased to this connection, and has no outcome.
-_OPEN = State.BEGUN, State.WAITING
-_AT_WORK = State.BEGUN, State.CLAIMED
-_HELD = *_OPEN, State.CLAIMED
-_UNDECIDED = *_HELD, State.UNCLAIMED
-_CLAIMS = State.CLAIMED, State.DECIDED
+_OPEN = _BEGUN, _WAITING
+_AT_WORK = _BEGUN, _CLAIMED
+_HELD = *_OPEN, _CLAIMED
+_UNDECIDED = *_HELD, _UNCLAIMED
+_CLAIMS = _CLAIMED, State.DECIDED
 #: With these standings the broker gets the outcome, and decides.
 _REPORTED = _VALID, _BEFORE_SEEK = Standing.VALID, Standing.BEFORE_SEEK
 
@@ -127,7 +126,7 @@ class InFlightRecords:
         """Number the next delivery, and return the states WAITING and BEGUN that its records share."""
         self._number += 1
         ticket = Ticket(self._number, lease)
-        return Hold(State.WAITING, ticket, self._number), Hold(State.BEGUN, ticket, self._number)
+        return Hold(_WAITING, ticket, self._number), Hold(_BEGUN, ticket, self._number)
 
     def deliver(self, slot: int, waiting: Hold, offsets: Sequence[int]) -> Partition | None:
         """Note delivered records and return their partition; None if they are void and must be dropped."""
@@ -156,11 +155,11 @@ class InFlightRecords:
             if earlier.state is State.LATE:
                 self.ack_late(partition, waiting.ticket, offset)
                 return
-            if earlier.state is State.BEGUN:
+            if earlier.state is _BEGUN:
                 self._tell(Lost(*partition.place, offset))
-            elif earlier.state is State.UNCLAIMED:
+            elif earlier.state is _UNCLAIMED:
                 # An outcome of the copy that the application has kept still counts.
-                waiting = Hold(State.WAITING, waiting.ticket, earlier.since)
+                waiting = Hold(_WAITING, waiting.ticket, earlier.since)
         partition.records[offset] = waiting
         self.open += 1
 
@@ -192,8 +191,9 @@ class InFlightRecords:
 
     def answered(self, settled: bus_pb2.Settled) -> list[tuple[Place, bus_pb2.Refusal]]:
         """Forget the Settles that the broker has answered, and return its refusals with their partitions."""
-        numbers = settled.number, *settled.also
-        reports = [each for number in numbers for each in self.settles.unanswered.pop(number, ())]
+        reports = self.settles.unanswered.pop(settled.number, [])
+        for number in settled.also[:]:
+            reports += self.settles.unanswered.pop(number, ())
         for report in reports:
             partition = self.slots.get(report.slot) if report.outcome else None
             if partition is not None and partition.failed.get(report.offsets[0]) is report:
@@ -250,12 +250,12 @@ class InFlightRecords:
         """Continue with the claims that the broker has granted, and end the others."""
         nacks, dropped = [], []
         for offset, hold in list(partition.records.items()):
-            if hold.state is State.CLAIMED and offset in granted:
-                partition.records[offset] = Hold(State.BEGUN, hold.ticket, hold.since)
+            if hold.state is _CLAIMED and offset in granted:
+                partition.records[offset] = Hold(_BEGUN, hold.ticket, hold.since)
                 self.open += 1
             elif hold.state in (*_CLAIMS, State.DROPPED):
                 del partition.records[offset]
-                if hold.state is State.CLAIMED:
+                if hold.state is _CLAIMED:
                     self._tell(Lost(*partition.place, offset))
                 elif offset in granted and hold.state is State.DROPPED:
                     dropped.append((hold.ticket, offset))
@@ -273,12 +273,12 @@ class InFlightRecords:
 
     def disconnect(self) -> list[bus_pb2.Holding]:
         """Drop the state of a lost connection, and return the records that the next one claims."""
-        at_work = State.CLAIMED if self._claims_work else State.UNCLAIMED
+        at_work = _CLAIMED if self._claims_work else _UNCLAIMED
         for partition in self.partitions.values():
-            self._lose(partition, (State.WAITING, State.DROPPED))
+            self._lose(partition, (_WAITING, State.DROPPED))
             partition.slot, partition.failed = 0, {}
             for offset, hold in partition.records.items():
-                if hold.state is State.BEGUN:
+                if hold.state is _BEGUN:
                     partition.records[offset] = Hold(at_work, hold.ticket, hold.since)
                     self.open -= 1
                 hold.ticket.lease = 0
@@ -312,7 +312,7 @@ class InFlightRecords:
         """Drop all records and outcomes, because the cluster was restored."""
         self.disconnect()
         for partition in self.partitions.values():
-            self._lose(partition, (State.CLAIMED,))
+            self._lose(partition, (_CLAIMED,))
         for place, offsets in self._offsets_in((State.DECIDED,)).items():
             self._tell(Refused(place, offsets[0], offsets[-1], Standing.BEFORE_RESTORE))
         self.partitions, self._restored_at = {}, self._number
@@ -325,10 +325,10 @@ class InFlightRecords:
             self.open -= 1
             return True
         hold = partition.records.get(offset)
-        if hold is None or hold.ticket is not begun.ticket or hold.state is not State.WAITING:
+        if hold is None or hold.ticket is not begun.ticket or hold.state is not _WAITING:
             return False
         is_shared = hold.since == begun.since
-        partition.records[offset] = begun if is_shared else Hold(State.BEGUN, hold.ticket, hold.since)
+        partition.records[offset] = begun if is_shared else Hold(_BEGUN, hold.ticket, hold.since)
         return True
 
     def begin_all(self, partition: Partition, offsets: Sequence[int], waiting: Hold, begun: Hold) -> bool:
@@ -354,24 +354,24 @@ class InFlightRecords:
             return False
         if outcome is None:
             self._ack(partition, hold, [record[2]])
-        elif hold.state is State.CLAIMED:
+        elif hold.state is _CLAIMED:
             partition.records[record.offset] = Hold(State.DECIDED, hold.ticket, hold.since, outcome)
             for offset, later in partition.records.items() if self.in_order else ():
-                if offset > record.offset and later.state is State.CLAIMED:
+                if offset > record.offset and later.state is _CLAIMED:
                     partition.records[offset] = Hold(State.DROPPED, later.ticket, later.since)
                     self._tell(Lost(*partition.place, offset))
         elif hold.state in _OPEN:
             self._nack(partition, self._remove(partition, record.offset).ticket, record.offset, outcome)
-        return hold.state is not State.UNCLAIMED
+        return hold.state is not _UNCLAIMED
 
     def _ack(self, partition: Partition, hold: Hold, offsets: list[int]) -> None:
         """Acknowledge records that share a state."""
         records = partition.records
-        if hold.state is State.CLAIMED:
+        if hold.state is _CLAIMED:
             records.update(zip(offsets, repeat(Hold(State.DECIDED, hold.ticket, hold.since))))
             return
         count = countOf(map(records.pop, offsets, repeat(None)), hold)
-        if hold.state is State.UNCLAIMED:
+        if hold.state is _UNCLAIMED:
             self._note_late(partition, hold.ticket, offsets)
         else:
             self.open -= count
@@ -385,22 +385,18 @@ class InFlightRecords:
 
     def ack_all(self, records: Iterable[Record]) -> None:
         """Acknowledge records. Those that share a partition, a delivery and a state are judged once."""
-        # A handler alternates between partitions. The sort is stable, so each partition keeps its order.
-        for _, group in groupby(sorted(records, key=_PARTITION), _PLACE):
-            some = list(group)
-            offsets = list(map(_OFFSET, some))
+        groups: defaultdict[tuple[int, str, int], list[Record]] = defaultdict(list)
+        for record in records:
+            groups[id(record[SUBSCRIPTION_FIELD]), record[0], record[1]].append(record)
+        for some in groups.values():
             standing, partition, hold = self.judge(some[0])
-            if (
-                standing is _VALID
-                and partition is not None
-                and hold is not None
-                and countOf(map(partition.records.get, offsets), hold) == len(some)
-                and all(map(is_, map(_SOURCE, some), repeat(_SOURCE(some[0]))))
-            ):
-                self._ack(partition, hold, offsets)
-            else:
-                for record in some:
-                    self.report(record, None)
+            if standing is _VALID and partition is not None and hold is not None:
+                offsets = list(map(_OFFSET, some))
+                if len(some) == 1 or countOf(map(partition.records.get, offsets), hold) == len(some):
+                    self._ack(partition, hold, offsets)
+                    continue
+            for record in some:
+                self.report(record, None)
 
     def ack_through(self, record: Record) -> int:
         """Acknowledge a partition's records up to and including this one; return their number.
@@ -447,7 +443,7 @@ class InFlightRecords:
     def release_waiting(self, slots: Container[int]) -> int:
         """Release the records of these slots that the application has not begun, and return their number."""
         count = 0
-        for place, offsets in self._offsets_in((State.WAITING,)).items():
+        for place, offsets in self._offsets_in((_WAITING,)).items():
             if (partition := self.partitions[place]).slot in slots:
                 count += len(offsets)
                 for offset in offsets:
@@ -460,7 +456,7 @@ class InFlightRecords:
         """Return the number of records here that the application has not begun."""
         if self.settled_before:
             return self.open
-        return sum(map(len, self._offsets_in((State.WAITING,)).values()))
+        return sum(map(len, self._offsets_in((_WAITING,)).values()))
 
     # -- to the broker --------------------------------------------------------------------
 
@@ -471,9 +467,8 @@ class InFlightRecords:
 
     def collect(self, *, even_empty: bool = False) -> list[bus_pb2.Settle]:
         """Take the pending outcomes as Settles. Claimed records from before a seek are released instead."""
-        for key, (_, slot, ticket, offsets, _) in list(self.settles.acks.items()):
+        for slot, ticket in list(self.settles.acks):
             if not ticket.lease and self.slots[slot].predates_seek(ticket):
-                del self.settles.acks[key]
-                for offset in offsets:
+                for offset in self.settles.acks.pop((slot, ticket)).offsets:
                     self._nack(self.slots[slot], ticket, offset, RELEASE)
         return self.settles.collect(even_empty=even_empty)

@@ -69,6 +69,12 @@ class Link(ABC):
         #: ``flush_soon`` was called, and need not be called again.
         self.flush_planned = False
         self._arrived, self._progress = asyncio.Event(), asyncio.Event()
+        self._on_signal = {
+            Signal.FLUSH_NOW: self.flush_now,
+            Signal.FLUSH_SOON: self.flush_soon,
+            Signal.ARRIVED: self._arrived.set,
+            Signal.PROGRESS: self._progress.set,
+        }
         self._warnings = LogLimit(1)
 
     @abstractmethod
@@ -107,22 +113,15 @@ class Link(ABC):
         """Carry out the member's decisions in order. The application's callback may cause further ones."""
         decisions = self.core.decisions
         while decisions:
-            match decision := decisions.popleft():
-                case Signal.ARRIVED:
-                    self._arrived.set()
-                case Signal.PROGRESS:
-                    self._progress.set()
-                case Signal.FLUSH_SOON:
-                    self.flush_soon()
-                case Signal.FLUSH_NOW:
-                    self.flush_now()
-                case Warn(text, repeats):
-                    if not repeats or self._warnings.allows(self.loop.time()):
-                        logger.warning("%s", text)
-                case Refused():
-                    self.tell(AckRefused(*decision.place, decision.first, decision.last, self._why(decision)))
-                case _:
-                    self.tell(decision)
+            decision = decisions.popleft()
+            if isinstance(decision, Signal):
+                self._on_signal[decision]()
+            elif isinstance(decision, Refused):
+                self.tell(AckRefused(*decision.place, decision.first, decision.last, self._why(decision)))
+            elif not isinstance(decision, Warn):
+                self.tell(decision)
+            elif not decision.repeats or self._warnings.allows(self.loop.time()):
+                logger.warning("%s", decision.text)
 
     def _why(self, refused: Refused) -> HoldfastError:
         """Return the error for outcomes that do not count, and report it where the application looks."""

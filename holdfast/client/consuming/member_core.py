@@ -10,7 +10,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
-from enum import Enum, IntEnum, auto
+from enum import IntEnum, auto
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -61,7 +61,7 @@ class Phase(IntEnum):
     LEAVING = auto()
 
 
-class Signal(Enum):
+class Signal(IntEnum):
     """Asks the link to send the pending requests, or to wake the application."""
 
     FLUSH_NOW = auto()
@@ -504,7 +504,7 @@ class MemberCore:
             refused = events.AckRefused(*place, it.first_offset, it.last_offset, from_result(it.error))
             logger.debug("group %s: %s", self.hello.group, refused)
             self.decisions.append(refused)
-        if settled.number == PROBE or PROBE in settled.also:
+        if settled.number == PROBE or PROBE in settled.also[:]:
             if self._records.open and self.leases.may_have_expired():
                 # Reconnect, because only a Welcome lists the records that this member still holds.
                 text = "this member's leases may have run out during a pause or an outage; it joins again"

@@ -18,6 +18,7 @@ MAX_NACKS = 1_000
 MAX_ERROR_BYTES = 200
 #: The maximum of acks and offset runs in one message. Brokers accept 16,384 items of all kinds together.
 MAX_ITEMS = 8_192
+_SLOT = attrgetter("slot")
 
 
 class Report(NamedTuple):
@@ -96,7 +97,7 @@ class Settles:
         reports: list[Report] = []
         items = 0
         acks, self.acks = self.acks, {}
-        for whole in sorted(acks.values(), key=attrgetter("slot")):
+        for whole in sorted(acks.values(), key=_SLOT):
             for report, base, runs in _portions(whole):
                 if items + len(runs) // 2 >= MAX_ITEMS:
                     found.append(self._numbered(settle, reports, []))
