@@ -88,8 +88,7 @@ class LocalLink(Link):
     def flush_soon(self) -> None:
         """Leave the requests to the next turn."""
 
-    def flush_now(self) -> None:
-        """Leave the requests to the next turn."""
+    flush_now = flush_soon
 
     async def leave(self, *, in_turn: bool) -> None:
         """Take turns until nothing is left to say, and leave the group."""

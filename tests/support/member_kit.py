@@ -84,10 +84,12 @@ class _TestIsBroker(Membership):
 class Member(_TestIsBroker):
     """A member of a defined group."""
 
+    plain = False
+
     def __init__(self, on_event: Callable[[SubscriptionEvent], object] | None = None) -> None:
         link = GroupStream(
             Connection("unused:1", ClientOptions()),
-            bus_pb2.SubscribeStart(group="billing"),
+            bus_pb2.SubscribeStart(group="billing", plain=self.plain),
             max_in_flight=100,
             give_up_after=None,
             timeout=5.0,
@@ -97,22 +99,7 @@ class Member(_TestIsBroker):
             super().__init__(link)
 
 
-class Plain(_TestIsBroker, Subscription):
+class Plain(Member, Subscription):
     """A subscription."""
 
-    @patch.object(GroupStream, "_run", _no_connection)
-    def __init__(self) -> None:
-        super().__init__(
-            Connection("unused:1", ClientOptions()),
-            ["orders"],
-            "billing",
-            max_in_flight=100,
-            initial="earliest",
-            auto_ack=False,
-            name="",
-            member_id="",
-            give_up_after=None,
-            timeout=5.0,
-            on_event=None,
-            on_end=lambda membership: None,
-        )
+    plain = True

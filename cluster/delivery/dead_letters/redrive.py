@@ -6,7 +6,7 @@ discarding settle it, by transactions. No clock, no I/O but a reader.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 import msgspec
@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Letter
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import Slice
+from holdfast.common.offset_runs import runs_of
 from holdfast.headers import DEAD, REDRIVE_GROUP
 from holdfast.records import decode_batch
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics
@@ -170,19 +171,6 @@ def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) 
     identity = settle.SerializeToString(deterministic=True) + (b"" if to is None else b"\0" + to.encode())
     op.transact.transaction_id = xxhash.xxh3_128_digest(identity)
     return op
-
-
-def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
-    """Encode ascending offsets, at least one, as a base and runs: gap, length, gap, length, ..."""
-    base = first = offsets[0]
-    runs: list[int] = []
-    end = base  # of the run before
-    for at, offset in enumerate(offsets):
-        if at + 1 == len(offsets) or offsets[at + 1] != offset + 1:
-            runs += (first - end, offset + 1 - first)
-            end = offset + 1
-            first = offsets[at + 1] if at + 1 < len(offsets) else end
-    return base, runs
 
 
 def still_listed(reader: Reader, dead: TopicRow, chosen: Iterable[Found]) -> list[Found]:

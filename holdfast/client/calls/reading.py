@@ -12,6 +12,7 @@ from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.bundles import Bundler
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.iterators import Chained, fails_after_cancellation
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.merged_replay import MergedReplay
@@ -22,8 +23,9 @@ from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import Start
+from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.payloads import chosen_decoder
-from holdfast.client.model.positions import Place, TimeBasis
+from holdfast.client.model.positions import Place, TimeBasis, to_position
 from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import Batch, Payload_co, Record
@@ -329,19 +331,27 @@ class ReadingCalls(Calls):
             UnknownTopicError, InvalidArgumentError: a topic does not exist, or an argument is invalid.
             HoldfastError: no broker for ``give_up_after`` seconds.
         """
-        subscription = Subscription(
-            self._connected,
-            [topics] if isinstance(topics, str) else topics,
-            group,
-            max_in_flight=max_in_flight,
-            prefetch_bytes=to_prefetch_bytes(prefetch_bytes),
-            initial=initial,
-            auto_ack=auto_ack,
-            name=(self.options.name or self._effects.process_name()) if name is None else name,
+        hello = bus_pb2.SubscribeStart(
+            group=group,
+            topics=[topics] if isinstance(topics, str) else list(topics),
+            initial=to_position(initial, "initial", self._effects.wall_us()),
+            format=bus_pb2.FORMAT_BATCHES,
+            consumer_name=(self.options.name or self._effects.process_name()) if name is None else name,
+            protocol=2,
             member_id=f"{self._effects.producer_id():016x}",
+            concurrency=1,
+            prefetch_bytes=to_prefetch_bytes(prefetch_bytes),
+            plain=True,
+        )
+        check_count(max_in_flight, "max_in_flight", MAX_IN_FLIGHT)
+        link = GroupStream(
+            self._connected,
+            hello,
+            max_in_flight=max_in_flight,
             give_up_after=to_wait(give_up_after, "give_up_after"),
             timeout=min(self.options.timeout, self.options.delivery_timeout),
             on_event=on_event,
-            on_end=self._subscriptions.discard,
         )
+        subscription = Subscription(link, self._subscriptions.discard)
+        subscription.auto_ack = auto_ack
         return subscription.handle_among(self._subscriptions)

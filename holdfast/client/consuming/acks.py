@@ -51,15 +51,6 @@ class PartitionAcks:
             return True
         return False  # of an earlier connection: sent when it is delivered again
 
-    def open_records(self) -> int:
-        """How many were delivered and are not acknowledged."""
-        return sum(
-            [
-                last - first + 1 - sum([high - low + 1 for low, high in self.acked.overlap(first, last)])
-                for first, last in self.delivered
-            ]
-        )
-
     def commit(self, offset: int) -> None:
         """The broker says that everything below ``offset`` is durable."""
         self.committed = max(self.committed, offset)

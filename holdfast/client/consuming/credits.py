@@ -15,6 +15,8 @@ class Credits:
 
     #: The maximum number of delivered records that are not settled.
     max_in_flight: int
+    #: The limit in bytes. It is 0 if there is none, or if the application queues records itself.
+    max_bytes: int = 0
     #: The number of records that may still be taken after ``resume(limit)``. None means no limit.
     limit: int | None = None
     paused: bool = False
@@ -23,6 +25,24 @@ class Credits:
     #: The broker may send this many records before it is granted more.
     granted: int = 0
     paused_there: bool = False
+    #: The stored bytes that have arrived since the broker last learned that all records are taken.
+    bytes_came: int = 0
+    #: The next Credit must tell the broker that all records are taken.
+    taken: bool = False
+
+    def reset(self) -> None:
+        """Forget what the last connection was told and has brought."""
+        self.granted, self.paused_there, self.bytes_came, self.taken = 0, False, 0, False
+
+    def note_waiting(self) -> bool:
+        """Note that the application waits for records, and tell whether the broker must learn of it.
+
+        Brokers count a record's bytes until it is settled. An application that gathers many records before it
+        settles any would wait forever, unless the brokers learn that it has taken them.
+        """
+        if self.max_bytes and 2 * self.bytes_came >= self.max_bytes:
+            self.bytes_came, self.taken = 0, True
+        return self.taken
 
     def grant(self, records: InFlightRecords) -> int:
         """Return how many more records the broker may send, and count them as granted."""

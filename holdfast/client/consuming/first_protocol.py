@@ -12,6 +12,7 @@ from typing import cast
 import grpc
 
 from holdfast.client.consuming.acks import PartitionAcks
+from holdfast.client.consuming.record_states import Place
 from holdfast.common.offset_runs import offsets_of
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
@@ -19,7 +20,6 @@ from holdfast.v1 import bus_pb2
 #: There is nobody who would miss a heartbeat.
 _HEARTBEAT_MS = 60_000
 
-_Place = tuple[str, int]
 Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
 
 
@@ -27,7 +27,7 @@ class FirstProtocol:
     """Holds the acks of one subscription across its streams."""
 
     def __init__(self) -> None:
-        self.partitions: dict[_Place, PartitionAcks] = {}
+        self.partitions: dict[Place, PartitionAcks] = {}
 
     def over(self, call: Stream) -> Stream:
         """Wrap a call of protocol 0 so that it takes and returns messages of protocol 2."""
@@ -42,11 +42,11 @@ class _Call:
         self._call = call
         self._heard: deque[bus_pb2.SubscribeResponse] = deque()
         self._fresh = True
-        self._slots: dict[_Place, int] = {}
-        self._places: dict[int, _Place] = {}
+        self._slots: dict[Place, int] = {}
+        self._places: dict[int, Place] = {}
         self._last_slot = 0
         #: Settles whose acks are not durable yet: their numbers, and how far each partition has to come.
-        self._waiting: dict[int, dict[_Place, int]] = {}
+        self._waiting: dict[int, dict[Place, int]] = {}
 
     # -- to the broker ------------------------------------------------------------
 

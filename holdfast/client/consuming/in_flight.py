@@ -236,7 +236,7 @@ class InFlightRecords:
             partition.seek_generation = part.seek_generation
             if has_moved:
                 partition.sought_at = self._number
-            if has_moved or kept is None:
+            if has_moved or kept is None or len(partition.records) > MAX_LATE:
                 # Any change of the assignment may come from a seek, whose records must be handled again.
                 self._lose(partition, (State.LATE,))
         self._reassigned_at = self._number if kept is None else 0

@@ -157,7 +157,7 @@ class Link(ABC):
         is_due = (
             self.flush_planned and not core.records.open and core.collects_until(self.loop.time()) is None
         )
-        if core.ahead.waits() or is_due or not core.leases.is_valid():
+        if core.credits.note_waiting() or is_due or not core.leases.is_valid():
             self.flush_now()
         self._arrived.clear()
         await self._arrived.wait()

@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 from holdfast.client.consuming.credits import Credits
 from holdfast.client.consuming.delivered import Delivered, from_sparse, from_stored
 from holdfast.client.consuming.deliveries import break_run
-from holdfast.client.consuming.fetch_ahead import FetchAhead
 from holdfast.client.consuming.group_view import GroupView
 from holdfast.client.consuming.in_flight import InFlightRecords, Refused
 from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
@@ -34,13 +33,7 @@ logger = logging.getLogger("holdfast.client.member_stream")
 #: Outcomes wait this long to be batched while many records are in flight.
 _LINGER_SECONDS = 0.002
 _REPLAY_LINGER_SECONDS = 0.05
-_REASONS = {
-    bus_pb2.PAUSE_REASON_MAX_UNACKED: "max_unacked",
-    bus_pb2.PAUSE_REASON_RETRIES_FULL: "retries_full",
-    bus_pb2.PAUSE_REASON_PARKED: "parked",
-    bus_pb2.PAUSE_REASON_STORAGE: "storage",
-    bus_pb2.PAUSE_REASON_BY_CLIENT: "by_client",
-}
+_REASONS = {n: name.removeprefix("PAUSE_REASON_").lower() for name, n in bus_pb2.PauseReason.items() if n}
 _LOGGED_NOTICES = (
     "FILTER_FAILS",
     "ARCHIVE_UNREADABLE",
@@ -111,8 +104,7 @@ class MemberCore:
         self.decisions: deque[Decision] = deque()
         self.phase = Phase.ACTIVE
         self.view = GroupView()
-        self.credits = Credits(max_in_flight)
-        self.ahead = FetchAhead(0 if queues else hello.prefetch_bytes)
+        self.credits = Credits(max_in_flight, 0 if queues else hello.prefetch_bytes)
         self.leases = LeaseClock(wall_us)
         self._checks_leases = checks_leases
         #: The application appends its acks here, and ``records`` applies them.
@@ -294,7 +286,7 @@ class MemberCore:
         self._dropped += 0 if self.records.settled_before else self.records.unbegun
         hello.holding.extend(self.records.disconnect())
         hello.unsettled = self._dropped + sum(map(len, self.records.claims().values()))
-        self.credits.granted, self.credits.paused_there = 0, False
+        self.credits.reset()
         hello.credits = self.credits.grant(self._records)
         self._kept, self._last_heartbeat_at = [], now
         self.leases.ask(is_probe=False)
@@ -319,7 +311,8 @@ class MemberCore:
         stays = self.phase < (Phase.LEAVING if settles else Phase.WAITS_TO_LEAVE)
         for pause in self.credits.pauses(tells_changes=stays, shrinks=self.hello.key_runs):
             yield bus_pb2.SubscribeRequest(pause=pause)
-        granted, taken = self.credits.grant(self.records), self.ahead.told()
+        granted = self.credits.grant(self.records)
+        taken, self.credits.taken = self.credits.taken, False
         if granted or taken:
             yield bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=granted, taken=taken))
 
@@ -371,7 +364,6 @@ class MemberCore:
     def disconnected(self) -> None:
         """Note that the connection has ended."""
         self._going, self._kept, self.view.session = [], [], ""
-        self.ahead.disconnected()
         if not self.records.settled_before:
             self.clear_queue()
 
@@ -467,13 +459,13 @@ class MemberCore:
         source.has_backlog, source.is_suspect = delivery.has_backlog, delivery.is_suspect
         parts = []
         for stored in delivery.batches[:]:
-            self.ahead.came(len(data := stored.batch))
+            self.credits.bytes_came += len(data := stored.batch)
             partition = records.partitions.get(place := (stored.topic, stored.partition))
             parts.append(
                 (place, 0 if partition is None else partition.slot, from_stored(stored, data, source))
             )
         for sparse in delivery.sparse[:]:
-            self.ahead.came(len(data := sparse.batch))
+            self.credits.bytes_came += len(data := sparse.batch)
             partition = records.slots.get(sparse.slot)
             place = ("", 0) if partition is None else partition.place
             parts.append((place, sparse.slot, from_sparse(place, sparse, data, source)))

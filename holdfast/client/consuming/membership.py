@@ -194,8 +194,7 @@ class Membership:
     def take_one(self) -> Record | None:
         """Take the next buffered record without waiting; return None if there is none."""
         record = self._core.take_one()
-        if self._core.decisions:
-            self.link.carry_out()
+        self.link.carry_out()
         return record
 
     def is_overdue(self, record: Record) -> bool:

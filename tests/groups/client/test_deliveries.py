@@ -5,10 +5,12 @@ import asyncio
 import pytest
 
 import holdfast
+from holdfast.client.consuming.record_states import State
 from holdfast.client.model.events import AckRefused
+from holdfast.errors import HistoryChangedError
 from holdfast.testing import embedded_broker
 from holdfast.v1 import bus_pb2
-from tests.support.member_kit import Member, Plain
+from tests.support.member_kit import Member, Plain, sparse
 
 CALLS = {"ack": (), "ack_through": (), "nack": (), "park": (), "reject": (), "release": (), "extend": (5,)}
 
@@ -70,6 +72,43 @@ async def test_running_work_of_a_plain_subscriber_counts_after_a_reconnection():
     member.hand(0, 0)
     first.ack()
     assert len(member.say().acks) == 1
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+async def test_an_ack_from_before_a_restore_does_not_settle_the_new_record_at_its_offset(is_copy):
+    member, records = Member(), []
+    for append_time_us in (1, 2):
+        member.link.core.restored()
+        member.connect(0)
+        member.hear(delivery={"lease": 7, "sparse": [sparse(1, [0], append_time_us)]})
+        record = member.take_one()
+        records.append(record._replace(subscription=None) if is_copy else record)
+        member.cut()
+    assert [member.is_outdated(each) for each in records] == [True, False]
+    member.link.core.records.disconnect()
+    member.ack(records[0])
+    assert member.link.core.records.partitions["orders", 0].records[0].state is State.CLAIMED
+    member.link.carry_out()
+    assert isinstance(member.link.dropped, HistoryChangedError)
+
+
+async def test_a_record_of_an_earlier_member_is_settled_by_its_offset():
+    earlier, member = Member(), Member()
+    for each in (earlier, member):
+        each.connect(0)
+    (old,) = delivered(earlier, 1)
+    delivered(member, 0), delivered(member, 1)
+    member.ack(old)
+    assert [each.base for each in member.say().acks] == [1]
+
+
+async def test_a_second_ack_in_the_same_turn_changes_nothing():
+    member = Member()
+    member.connect(0)
+    first, _, last = delivered(member, 0, 1, 2)
+    first.ack(), first.ack(), last.ack()
+    assert [list(each.runs) for each in member.say().acks] == [[0, 1, 1, 1]]
+    assert member.link.core.records.open == 1
 
 
 async def test_only_unsettled_records_are_remembered():

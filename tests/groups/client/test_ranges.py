@@ -46,7 +46,6 @@ def test_offsets_that_retention_removed_hold_nothing_up() -> None:
     for offset in (20, 21):
         acks.ack(offset)
     assert acks.goal() == 22
-    assert acks.open_records() == 3
     acks.commit(22)
     assert not acks.acked
 
