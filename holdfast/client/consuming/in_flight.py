@@ -470,5 +470,6 @@ class InFlightRecords:
         for slot, ticket in list(self.settles.acks):
             if not ticket.lease and self.slots[slot].predates_seek(ticket):
                 for offset in self.settles.acks.pop((slot, ticket)).offsets:
-                    self._nack(self.slots[slot], ticket, offset, RELEASE)
+                    if offset not in self.slots[slot].records:  # Lease 0 would release its new delivery too.
+                        self.settles.nack(self.slots[slot], ticket, offset, RELEASE)
         return self.settles.collect(even_empty=even_empty)

@@ -58,8 +58,6 @@ class Link(ABC):
         self.loop = asyncio.get_running_loop()
         self.timeout = timeout
         self._on_event = on_event
-        #: This function is called when brokers refuse the member before its first welcome.
-        self.on_refusal: OnRefusal | None = None
         #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
         self.history_changes = connection.history.changes
         #: This error is set if a restore of the cluster dropped outcomes. The next ``settled()`` raises it.
@@ -185,14 +183,14 @@ class Link(ABC):
     @property
     def may_recover(self) -> bool:
         """Tell whether ``recover`` can do anything about a refusal."""
-        return self.on_refusal is not None and self.core.view.definition is None
+        return self.core.owner.on_refusal is not None and self.core.view.definition is None
 
     async def recover(self, error: HoldfastError) -> bool:
         """Try to remove the cause of an error that is not retriable, and tell whether to connect again."""
-        if self.on_refusal is None or not self.may_recover:
+        if not self.may_recover:
             return False
         self.core.asks_for = self.core.asks_for or self.core.hello.definition
-        self.core.asks_for = await self.on_refusal(self.connection, error)
+        self.core.asks_for = await self.core.owner.on_refusal(self.connection, error)
         return self.core.asks_for is not None
 
     def end(self, failure: HoldfastError | None = None) -> None:

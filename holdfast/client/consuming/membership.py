@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import Self
 
 from holdfast.client.consuming.iterators import Chained
-from holdfast.client.consuming.link import Link
+from holdfast.client.consuming.link import Link, OnRefusal
 from holdfast.client.consuming.member_core import Phase
 from holdfast.client.consuming.readers import Readers
 from holdfast.client.consuming.record_states import RELEASE, Nack, Standing
@@ -48,6 +48,8 @@ class Membership:
         self.may_begin = link.core.leases.is_valid
         #: Iterating acknowledges each record when the next one is asked for.
         self.auto_ack = False
+        #: This function is called when brokers refuse the member before its first welcome.
+        self.on_refusal: OnRefusal | None = None
         self._on_end = on_end
         self.readers = Readers()
         #: The real member object, even if ``self`` is the application's handle (see ``readers.py``).

@@ -140,7 +140,7 @@ class Starter:
                 now_us=now_us,
                 routes=self.routes,
             )
-            connection.link.on_refusal = setup.recover
+            connection.on_refusal = setup.recover
         runner = self.make_runner(
             handler,
             connection,

@@ -428,6 +428,17 @@ def test_a_late_ack_that_is_refused_again_does_not_let_its_record_begin() -> Non
     assert (handed.states(), handed.open) == ({0: State.LATE}, 0)
 
 
+def test_acks_of_claims_from_before_a_seek_neither_settle_nor_release_a_new_delivery() -> None:
+    handed = claiming()
+    handed.ack_through(at(0, 1))
+    grant(handed, 0, 1)
+    handed.assign([bus_pb2.AssignedPartition(topic="t", slot=8, seek_generation=1)])
+    handed.hand(8, 2, [0])
+    (settle,) = handed.collect()
+    assert (acks(settle), [(n.offset, Nack(n.kind)) for n in settle.nacks]) == ({}, [(1, RELEASE)])
+    assert handed.states() == {0: State.WAITING}
+
+
 def test_a_transaction_settles_without_a_word() -> None:
     handed = member()
     handed.hand(1, 4, [0])

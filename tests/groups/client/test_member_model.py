@@ -16,6 +16,7 @@ PARTITIONS, OFFSETS = (0, 1), range(6)
 WEIGHTS = {
     **{"deliver": 6, "hear": 10, "take": 8, "ack": 6, "ack_through": 1, "nack": 1, "release": 1},
     **{"send": 5, "answer": 5, "reconnect": 2, "expire": 2, "seek": 1, "restore": 0.5},
+    "ack_earlier_delivery": 2,
 }
 
 
@@ -149,6 +150,14 @@ class Model:
         record = record or self.pick()
         self.handled.add((record.partition, record.offset, record.append_time_us))
         self.member.acks.append(record)
+
+    def ack_earlier_delivery(self):
+        """Acknowledge a record that has come again, which must change nothing."""
+        latest = {each[:3]: each for each in self.taken}
+        if earlier := [each for each in self.taken if latest[each[:3]] is not each]:
+            before = self.member.records.open
+            self.member.acks.append(self.random.choice(earlier))
+            assert self.member.records.open == before
 
     def ack_through(self):
         last = self.pick()
