@@ -35,6 +35,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
         skew_s: any two wall clocks of brokers, at whatever times, agreed with the observer's to
             within this, taken together.
         late_s: a `Leader` event may come this much later than the leader.
+        blames_on_proof: the cluster had feature level 7 from its start.
     """
 
     ended: float
@@ -43,6 +44,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
     patience_s: float = 5.0
     skew_s: float = 0.0
     late_s: float = 0.0
+    blames_on_proof: bool = False
 
 
 class GroupDefined(msgspec.Struct, tag=True, gc=False):

@@ -1,6 +1,6 @@
 """What the handlers and hooks of one program did, told by themselves.
 
-Part of the vocabulary of `history`; judged in `delivery.calls` and `delivery.hooks`.
+Part of the vocabulary of `history`; judged in `delivery.calls`, `delivery.hooks` and `delivery.blame`.
 A program is one life of a client: what it has in hand dies with it.
 """
 
@@ -64,4 +64,13 @@ class Hooked(msgspec.Struct, tag=True, gc=False):
     kept: list[int] = []
 
 
-HandlerEvent = Called | Hooked
+class Killed(msgspec.Struct, tag=True, gc=False):
+    """A record killed the program that was handling it."""
+
+    client: str
+    group: str
+    spot: Spot
+    at: float
+
+
+HandlerEvent = Called | Hooked | Killed

@@ -77,6 +77,11 @@ class Actor:
         process.kill()
         self._again()
 
+    def kill_soon(self) -> None:
+        """Kill the program from within: a process dies after what it is doing, not in the middle of it."""
+        life = self.life
+        self.world.at(self.now, lambda: self.kill() if life == self.life else None)
+
     # -- for subclasses --------------------------------------------------------------------
 
     async def live(self) -> None:

@@ -4,10 +4,10 @@ Each is a way to get one rule of ``cluster/delivery`` wrong that somebody has
 got wrong before: here, elsewhere, or in a draft. It is as whole as a careless author
 would have made it, or it would be found for another reason.
 
-Three more are known and not found, so they are not here: settles and transactions that compare no fence (what
-a zombie consumes is mostly settled by then, which is refused anyway); a death that charges all that was in
-flight; a settle of unknown outcome that charges twice. (The checker grants a charge for each stream that
-broke shortly before, whoever held the record.)
+Two more are known and not found, so they are not here: settles and transactions that compare no fence (what
+a zombie consumes is mostly settled by then, which is refused anyway); a settle of unknown outcome that
+charges twice. (The checker grants a charge for each stream that broke shortly before with at most one
+record.)
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
+from holdfast.cluster.delivery.partition.unstored_acks import UnstoredAcks
 from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import Definition, backoff_ms
@@ -204,6 +205,11 @@ def _lane_follows_floor() -> AbstractContextManager[None]:
         return moved
 
     return replaced(KeyedFlow, "raise_floor", raise_floor)
+
+
+def _key_moves_early() -> AbstractContextManager[None]:
+    """Let an ack free its key or partition for every member before it is durable, as release 0.6 does."""
+    return replaced(UnstoredAcks, "blocks", lambda *_: False)
 
 
 def _behind_a_nack() -> AbstractContextManager[None]:
@@ -382,6 +388,7 @@ PLANTED = (
     Planted("jitter_by_chance", "each node draws its own backoff", _jitter_by_chance),
     Planted("lane_opens_on_nack", "the next of a key goes while one waits", _lane_opens_on_nack),
     Planted("lane_follows_floor", "a floor that passes a record frees its key", _lane_follows_floor),
+    Planted("key_moves_early", "a key changes its member before its ack is durable", _key_moves_early),
     Planted("behind_a_nack", "in order, what lies behind a failure stays valid", _behind_a_nack),
     Planted("behind_a_silence", "a frozen member keeps what lies behind a redelivery", _behind_a_silence),
     Planted("limit_by_worker", "each worker keeps a tenant's limit for itself", _limit_by_worker),

@@ -51,6 +51,7 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.scrub import Scrub
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.common.feature_levels import BLAME
 from holdfast.errors import HoldfastError, RemovedError
 
 #: Clusters come together, and clients to an end, within so many virtual seconds of calm.
@@ -437,6 +438,7 @@ class Run:
             served=[] if self._clocks_jumped else [group for group in groups if group not in self._unserved],
             skew_s=self._skew_s or 1e6,
             late_s=0.01,
+            blames_on_proof=self.plan.level >= BLAME.level,
         )
 
     def _look_after(self) -> None:

@@ -24,6 +24,7 @@ from weakref import WeakKeyDictionary
 from holdfast.chaos.sim import (
     access_bugs,
     archive_bugs,
+    blame_bugs,
     compaction,
     cut_bugs,
     delivery_bugs,
@@ -320,6 +321,7 @@ SABOTAGES: dict[str, Sabotage] = {
             Sabotage(each.name, each.summary, planted=each.planted)
             for each in (
                 *delivery_bugs.PLANTED,
+                *blame_bugs.PLANTED,
                 *handler_bugs.PLANTED,
                 *member_bugs.PLANTED,
                 *receive_bugs.PLANTED,

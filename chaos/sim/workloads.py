@@ -20,9 +20,10 @@ from holdfast.chaos.sim.filters import Filtered
 from holdfast.chaos.sim.floods import Flood, Plodder
 from holdfast.chaos.sim.gatekeepers import Gatekeeper
 from holdfast.chaos.sim.keyed_publishers import KeyedPublisher, KeyedTopic
+from holdfast.chaos.sim.machines import Busy, Colocated
 from holdfast.chaos.sim.operators import Clerk, Desk, Operator
 from holdfast.chaos.sim.plan import GUEST_LEVELS
-from holdfast.chaos.sim.poisoned import Poisoned, Risky
+from holdfast.chaos.sim.poisoned import Deadly, Poisoned, Risky, Victim
 from holdfast.chaos.sim.publishers import Publisher, Straggler
 from holdfast.chaos.sim.readers import Admin, Replayer
 from holdfast.chaos.sim.replays import replay_actors
@@ -53,6 +54,8 @@ _WORKS: dict[
     "tenants": (Shared, Worker, "m"),
     "filtered": (Filtered, Worker, "v"),
     "rush": (Rush, Hand, "rush"),
+    "machines": (Busy, Colocated, "machine"),
+    "deadly": (Deadly, Victim, "victim"),
 }
 
 

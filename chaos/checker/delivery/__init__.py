@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from holdfast.chaos.checker.delivery import (
     at_rest,
+    blame,
     calls,
     dead_letters,
     handed,
     hooks,
     lag,
     membership,
+    newest,
     order,
     pauses,
     received,
@@ -38,8 +40,10 @@ def check(view: View, findings: Findings) -> None:
             flow.find_skipped(view)
         handed.check(view, group, findings)
         order.check(view, group, findings)
+        newest.check(view, group, findings)
         tenants.check(view, group, findings)
         retries.check(group, known, findings)
+        blame.check(view, group, known, findings)
         at_rest.check(view, group, fates.did_nothing, known, findings)
         pauses.check(landed, group, known, findings)
     dead_letters.check(view, found, findings)

@@ -61,7 +61,7 @@ def _overlap(view: View, flow: Flow, findings: Findings) -> None:
             if until <= handed.came:
                 del holders[client]
             elif not by_partition or client != handed.client:
-                if not (by_partition and _let_go(flow, first, handed.came)):
+                if not (by_partition and let_go(flow, first, handed.came)):
                     _tell_overlap(flow, first, handed, until, findings)
                 del holders[client]
         done = flow.stories[handed.offset].done(handed)
@@ -72,7 +72,7 @@ def _overlap(view: View, flow: Flow, findings: Findings) -> None:
             holders[mine] = until, handed
 
 
-def _let_go(flow: Flow, held: Handed, by: float) -> bool:
+def let_go(flow: Flow, held: Handed, by: float) -> bool:
     """Had its client said by then that an earlier record failed, or given that back?
 
     In order, it lets go of all that lies behind with that, whatever the broker answers.

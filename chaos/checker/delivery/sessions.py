@@ -212,13 +212,14 @@ class Sessions:
         """May its lease have ended for its length before its client was done?"""
         return done > handed.came + self._max_lease - SLACK
 
-    def charges(self, begin: float, end: float) -> int:
-        """How often a record that somebody had then may have been charged for a member's loss.
+    @property
+    def noticed_within(self) -> float:
+        """Return how many seconds a leader may take to notice that a stream has ended."""
+        return self._ack_timeout + 30.0 + self._rejoin
 
-        A stream may be noticed to have ended long after it did.
-        """
-        late = self._ack_timeout + 30.0 + self._rejoin
-        return bisect_left(self.losses, end) - bisect_right(self.losses, begin - late)
+    def charges(self, begin: float, end: float) -> int:
+        """How often a record that somebody had then may have been charged for a member's loss."""
+        return bisect_left(self.losses, end) - bisect_right(self.losses, begin - self.noticed_within)
 
     def held_until(
         self, handed: Handed, done: float, *, partition_moves: bool, trimmed: bool = False

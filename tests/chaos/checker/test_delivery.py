@@ -15,6 +15,7 @@ from holdfast.chaos.checker.history import Event, History, Leader
 from holdfast.chaos.checker.promises import DELIVERY
 
 from . import (
+    test_delivery_after_losses,
     test_delivery_dead_letters,
     test_delivery_handed,
     test_delivery_handlers,
@@ -47,6 +48,7 @@ from .delivery_kit import (
 )
 
 TABLES = (
+    test_delivery_after_losses,
     test_delivery_dead_letters,
     test_delivery_handed,
     test_delivery_handlers,

@@ -137,7 +137,7 @@ BROKEN: dict[str, Broken] = {
         [KEY, *log("ab", "xx"), A, B, handed(0, 2), told(0, 3, refused="FENCED"), handed(1, 5, "b1")],
     ),
     "a key goes back under one leader": (
-        "key-order",
+        "key-order order-ends-old",
         "after offset 1 under one leader",
         [
             *(KEY, *log("ab", "xx"), A, B, handed(0, 2), told(0, 3, lost=True), handed(1, 4), told(1, 5)),
@@ -145,7 +145,7 @@ BROKEN: dict[str, Broken] = {
         ],
     ),
     "after a change of leader the second comes before the first": (
-        "key-order",
+        "key-order order-ends-old",
         "after offset 1 under one leader",
         [
             *(KEY, *log("ab", "xx"), leader("n1", 1, 0.5)),

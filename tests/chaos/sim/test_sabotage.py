@@ -57,7 +57,9 @@ WANTED: dict[str, set[str]] = {
         "lane_follows_floor",
         "behind_a_nack",
         "behind_a_silence",
+        "key_moves_early",
     },
+    "the wrong record is blamed for a crash": {"blame_by_guess", "killer_never_alone"},
     "compaction": {
         "keys_collide",
         "clean_part_skipped",

@@ -1,0 +1,123 @@
+"""Judges which records pay for the death or the silence of a member.
+
+Both promises need feature level 7, so they are judged only in a run that had that level from its start.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from itertools import pairwise
+from typing import NamedTuple
+
+from holdfast.chaos.checker.delivery.order import let_go
+from holdfast.chaos.checker.delivery.retries import RELEASES
+from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
+from holdfast.chaos.checker.delivery_events import Conditions, Handed
+from holdfast.chaos.checker.handler_events import Killed
+from holdfast.chaos.checker.promises import Findings
+from holdfast.chaos.checker.view import View
+
+#: A record that kills its members costs this many crashes more than it has attempts.
+_EXTRA_CRASHES = 2
+
+
+class _Loss(NamedTuple):
+    """Describes a death or a silence for which one record may be charged.
+
+    Attributes:
+        only: the one record that the member is known to have held, or None if none is known.
+    """
+
+    at: float
+    only: Timeline | None
+
+
+def check(view: View, group: Group, conditions: Conditions | None, findings: Findings) -> None:
+    """Judge each record of a group, unless ``max_lease`` or a seek also ends its leases."""
+    if conditions is None or not conditions.blames_on_proof or group.sessions.bounded:
+        return
+    losses = _losses(group)
+    kills = [kill for kill in view.of(Killed) if kill.group == group.name]
+    for flow in group.flows:
+        if not flow.sought:
+            _judge_crashes(flow, kills, findings)
+            for story in flow.stories.values():
+                _judge_charges(flow, story, losses, findings)
+
+
+def _losses(group: Group) -> list[_Loss]:
+    """Return the deaths and silences, except those of members that certainly held several records."""
+    begun: dict[str, list[tuple[Flow, Handed]]] = defaultdict(list)
+    for flow in group.flows:
+        for handed in flow.handed:
+            begun[handed.session].append((flow, handed))
+    # A call of Receive has a session for each record, so the sessions that end together are one member.
+    held: dict[tuple[str, float], set[Timeline]] = defaultdict(set)
+    for name, session in group.sessions.by_name.items():
+        spans = list(session.silences)
+        if session.lost < math.inf and not (session.orderly and session.lost == session.over):
+            spans.append((session.lost, math.inf))
+        for at, until in spans:
+            held[session.client, at] |= {
+                flow.stories[handed.offset] for flow, handed in begun[name] if _holds(flow, handed, at, until)
+            }
+    return [_Loss(at, next(iter(stories), None)) for (_, at), stories in held.items() if len(stories) <= 1]
+
+
+def _holds(flow: Flow, handed: Handed, at: float, until: float) -> bool:
+    """Tell whether a record was certainly leased at ``at``, and had no outcome before ``until``."""
+    by_partition = flow.group.ordering == "partition"
+    if flow.sought or handed.came > at or flow.group.doubtful(handed):
+        return False
+    done = flow.stories[handed.offset].done(handed)
+    if done < until or flow.group.sessions.held_until(handed, done, partition_moves=by_partition) < at:
+        return False
+    return not (by_partition and let_go(flow, handed, until))
+
+
+def _judge_charges(flow: Flow, story: Timeline, losses: list[_Loss], findings: Findings) -> None:
+    """Judge *blame-unproven*: a record loses an attempt only by its own failure, or if it was held alone."""
+    sessions = flow.group.sessions
+    counts = [(-math.inf, 0)]
+    counts += [(each.came, each.attempt - 1) for each in story.handed if not flow.group.doubtful(each)]
+    counts += [(math.inf, letter.attempts) for letter in story.dead[:1]]
+    releases = sum(told.outcome == "release" for told in story.told)
+    for (since, before), (until, after) in pairwise(counts):
+        if after <= before:
+            continue
+        failed = sum(told.outcome in ("nack", "reject") and since <= told.at <= until for told in story.told)
+        alone = sum(
+            loss.only in (None, story) and since - sessions.noticed_within < loss.at < until
+            for loss in losses
+        )
+        if after - before > failed + alone + releases // RELEASES:
+            became = "it became a dead letter" if until == math.inf else f"it came at {until:.3f}"
+            findings.add(
+                "blame-unproven",
+                f"{flow.where}: offset {story.offset} was charged {after - before} more attempts before"
+                f" {became}; it failed {failed} times, and {alone} lost members may have held it alone",
+            )
+
+
+def _judge_crashes(flow: Flow, kills: list[Killed], findings: Findings) -> None:
+    """Judge *killer-unstopped*: a record kills at most two members more than it has attempts.
+
+    Only the crashes under one leader count, because a crash that takes the leader along leaves no trace.
+    """
+    group = flow.group
+    crashes: Counter[tuple[int, float]] = Counter()
+    for kill in kills:
+        story = flow.stories.get(kill.spot[2]) if kill.spot[:2] == (flow.topic, flow.partition) else None
+        calls = [each for each in story.handed if each.client == kill.client] if story else []
+        handed = next((each for each in reversed(calls) if each.at <= kill.at), None)
+        if handed is None or group.doubtful(handed) or group.session(handed).deposed <= kill.at:
+            continue
+        crashes[key := (handed.offset, group.session(handed).deposed)] += 1
+        if group.attempts and crashes[key] == group.attempts + _EXTRA_CRASHES + 1:
+            findings.add(
+                "killer-unstopped",
+                f"{flow.where}: offset {handed.offset} has killed {crashes[key]} members under one leader,"
+                f" with {group.attempts} attempts",
+                kill.at,
+            )

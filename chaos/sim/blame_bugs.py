@@ -1,0 +1,25 @@
+"""Planted bugs that blame the wrong record for a member's death or silence. Release 0.6 had them all."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+
+from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.cluster.delivery.group import blame
+from holdfast.cluster.delivery.group.progress import Progress
+
+
+def _blame_by_guess() -> AbstractContextManager[None]:
+    """Charge the records that a lost member may have begun, however many it held."""
+    return replaced(blame, "ran_alone", lambda *_: True)
+
+
+def _killer_never_alone() -> AbstractContextManager[None]:
+    """Forget each loss, so that a record that kills its members never becomes a suspect."""
+    return replaced(Progress, "note_loss", lambda *_: None)
+
+
+PLANTED = (
+    Planted("blame_by_guess", "a crash costs records an attempt that did not run alone", _blame_by_guess),
+    Planted("killer_never_alone", "a record kills members for ever without an attempt", _killer_never_alone),
+)

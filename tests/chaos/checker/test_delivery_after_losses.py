@@ -1,0 +1,78 @@
+"""After a lost member or leader, a key ends on its newest record, and only a lone record is blamed."""
+
+from __future__ import annotations
+
+import pytest
+
+from holdfast.chaos.checker.delivery_events import Conditions
+from holdfast.chaos.checker.handler_events import Killed
+from holdfast.chaos.checker.history import Event
+
+from .delivery_kit import Broken, assert_broken, found, group, handed, joined, leader, letter, log, over, told
+
+LEVEL_7 = Conditions(100.0, blames_on_proof=True)
+
+
+def moved_key(ordering: str) -> list[Event]:
+    """Member a dies with the leader and an unstored ack, and b has the next record of the key already."""
+    return [
+        *(group(ordering), *log("ab", "xx"), leader("n1", 1, 0.5), joined("a1"), joined("b1")),
+        *(handed(0, 2), told(0, 2.1, lost=True), handed(1, 2.2, "b1"), told(1, 2.3, "ack", "b1", lost=True)),
+        *(over("a1", 2.4), over("b1", 2.4), leader("n2", 2, 3), joined("b2", 4, held=[1])),
+    ]
+
+
+def crash(*offsets: int, **options: object) -> list[Event]:
+    """Member a dies while it works on these records, and b is there to take them."""
+    began = [handed(offset, 2) for offset in offsets]
+    return [group("none", **options), *log("ab"), joined("a1"), joined("b1"), *began, over("a1", 3)]
+
+
+def crashes(count: int) -> list[Event]:
+    """The first record kills so many members, and has one attempt."""
+    events: list[Event] = [group("none", max_attempts=1), *log("a"), LEVEL_7]
+    for at, name in enumerate("abcd"[:count], 1):
+        events += [joined(f"{name}1", 3 * at), handed(0, 3 * at + 0.5, f"{name}1")]
+        events += [Killed(name, "g", ("t", 0, 0), 3 * at + 1), over(f"{name}1", 3 * at + 1)]
+    return events
+
+
+BROKEN: dict[str, Broken] = {
+    "a key ends on an old record": (
+        "order-ends-old",
+        "began offset 0 at 6.000, after session b1 had begun offset 1",
+        [*moved_key("key"), told(1, 4.1, "ack", "b2"), handed(0, 6, "b2")],
+    ),
+    "a neighbour loses an attempt": (
+        "blame-unproven",
+        "offset 1 was charged 1 more attempts before it came at 5.000",
+        [*crash(0, 1), handed(1, 5, "b1", attempt=2), LEVEL_7],
+    ),
+    "a record that no handler has seen becomes a dead letter": (
+        "blame-unproven",
+        "before it became a dead letter",
+        [*crash(0, max_attempts=1, dead_letter="dead"), letter(1, 0, attempts=1), LEVEL_7],
+    ),
+    "a record goes on killing": ("killer-unstopped", "has killed 4 members", crashes(4)),
+}
+
+ALLOWED: dict[str, list[Event]] = {
+    "the later record follows again": [
+        *(*moved_key("key")[:-1], joined("b2", 4), handed(0, 6, "b2"), told(0, 6.1, "ack", "b2")),
+        *(handed(1, 6.2, "b2"), told(1, 6.3, "ack", "b2")),
+    ],
+    "a group without order": [*moved_key("none"), told(1, 4.1, "ack", "b2"), handed(0, 6, "b2")],
+    "a record that ran alone loses an attempt": [*crash(1), handed(1, 5, "b1", attempt=2), LEVEL_7],
+    "a neighbour loses an attempt before level 7": [*crash(0, 1), handed(1, 5, "b1", attempt=2)],
+    "a record kills two members more than it has attempts": crashes(3),
+}
+
+
+@pytest.mark.parametrize("name", BROKEN)
+def test_it_is_found(name: str) -> None:
+    assert_broken(BROKEN[name])
+
+
+@pytest.mark.parametrize("name", ALLOWED)
+def test_what_only_looks_like_it_is_allowed(name: str) -> None:
+    assert found(ALLOWED[name]) == []
