@@ -171,10 +171,12 @@ def test_a_lease_that_has_ended_is_not_restored(scene, ended_by):
 
 
 def test_a_response_that_was_lost_with_the_leader_costs_no_wait_and_no_attempt(scene):
-    scene.begin("a0")
-    scene.receive(request_id="r")
+    scene.begin("a0 b0 c0")
+    first = scene.receive(1)
+    assert list(scene.receive(1, request_id="r")) == ["b0"]
+    assert scene.settle(*first.values()) == {}
     scene.crash()
-    assert list(scene.receive(request_id="r")) == ["a0"]
+    assert list(scene.receive(request_id="r")) == ["b0", "c0"]
     assert scene.last[0].record.attempt == 1
 
 

@@ -277,7 +277,8 @@ class Receivers:
     @property
     def _ready(self) -> bool:
         """Tell whether all receivers have their partitions; an empty response waits for that."""
-        if not self._receivers or not all(each.session.welcomed for each in self._receivers.values()):
+        sessions = [each.session for each in self._receivers.values()]
+        if not sessions or not all(each.welcomed and not each.assignment_due for each in sessions):
             return False
         state = self._state
         return not (state.gathering or state.rebalance_due or state.rebalance.in_flight)
