@@ -123,26 +123,18 @@ def test_a_group_is_worked_off_by_plain_calls(tmp_path: Path, receiver: list[str
 
 
 class LossyRelay(bus_pb2_grpc.EventBusServicer):
-    """Passes calls to a broker, loses the first answer of each kind, and adds a refusal to later Settles."""
+    """Passes calls to a broker, loses the first and the third answer, and adds a refusal to the others."""
 
     def __init__(self, channel: grpc.Channel) -> None:
         self._broker = bus_pb2_grpc.EventBusStub(channel)
-        self.request_ids: list[str] = []
-        self.settles: list[bus_pb2.SettleRequest] = []
+        self.requests: list[bus_pb2.ReceiveRequest] = []
 
     def Receive(self, request: bus_pb2.ReceiveRequest, context: Any) -> bus_pb2.ReceiveResponse:
         answer: bus_pb2.ReceiveResponse = self._broker.Receive(request, timeout=30)
-        self.request_ids.append(request.request_id)
-        if len(self.request_ids) == 1:
+        self.requests.append(request)
+        if len(self.requests) in (1, 3):
             context.abort(grpc.StatusCode.UNAVAILABLE, "the answer was lost")
-        return answer
-
-    def Settle(self, request: bus_pb2.SettleRequest, context: Any) -> bus_pb2.SettleResponse:
-        answer: bus_pb2.SettleResponse = self._broker.Settle(request, timeout=30)
-        self.settles.append(request)
-        if len(self.settles) == 1:
-            context.abort(grpc.StatusCode.ABORTED, "the outcome is unknown")
-        answer.refused.add(token="some-token").error.reason = "FENCED"
+        answer.settled.refused.add(token="some-token", error={"reason": "FENCED"})
         return answer
 
 
@@ -164,10 +156,10 @@ def test_lost_answers_are_retried_and_refusals_reported(tmp_path: Path, receiver
         finally:
             server.stop(None).wait()
     assert sorted(done.stdout.split()) == VALUES
-    lost, *answered = relay.request_ids
-    assert lost == answered[0]
-    assert len(set(answered)) == len(answered)
-    assert relay.settles[0] == relay.settles[1]
+    first, first_again, second, second_again, *rest = relay.requests
+    assert (first, second) == (first_again, second_again)
+    assert second.settle.nacks
+    assert len({each.request_id for each in (first, second, *rest)}) == 2 + len(rest)
     assert "FENCED some-token" in done.stderr
 
 
