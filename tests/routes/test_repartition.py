@@ -157,6 +157,18 @@ async def test_a_group_moves_to_another_key_and_keeps_its_filter(bus, test):
     assert {record.key for record in test.records("new")} == {b"0", b"1"}
 
 
+@pytest.mark.parametrize("where", ["topic == 'old'", "key == 'k1'", "!('holdfast-route' in headers)"])
+async def test_a_filter_that_could_skip_the_copies_holds_the_move_back(bus, test, where):
+    await bus.create_group("g", GroupDefinition(topics="old", where=where))
+    await publish(bus, [1])
+    await start(bus, "old", "new", new_key="json.half")
+    with pytest.raises(FailedPreconditionError, match="first change the filter"):
+        await move(bus, "old", "g")
+    await bus.put_group("g", GroupDefinition(topics="old", where="topic in ['old', 'new']"))
+    await move(bus, "old", "g")
+    assert await work(test, "new") == [1]
+
+
 async def test_an_at_most_once_group_gets_no_settled_copy(bus, test):
     await publish(bus, range(30))
     await work(test, "old", semantics="at_most_once")

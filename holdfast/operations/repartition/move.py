@@ -14,10 +14,11 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 
-from holdfast import Client, Cut, DeadLetterFilter, GroupDefinition, GroupInfo, Record, RouteInfo
+from holdfast import Client, Condition, Cut, DeadLetterFilter, GroupDefinition, GroupInfo, Record, RouteInfo
 from holdfast.common.redrives import is_for
 from holdfast.conditions.deletions import is_from_erase
 from holdfast.errors import FailedPreconditionError
+from holdfast.headers import ROUTE
 from holdfast.operations.repartition.start import find_route
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
@@ -74,7 +75,7 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
         if definition.reads(new):
             return Moved(name, new, earlier=True)
         raise FailedPreconditionError(f"group {name} does not read topic {old}")
-    await _check_movable(bus, route, name)
+    await _check_movable(bus, route, name, str(definition.where or ""))
     group = await _without_members(bus, name, timeout)
     definition = definition_of(group)
     in_old, in_new = await _settled(bus, group, old), await _settled(bus, group, new)
@@ -137,7 +138,13 @@ async def count_failed(bus: Client, route: RouteInfo) -> int:
     return await count_dead_letters(bus, route.dead_letter, f"_route/{route.name}", route.topics[0])
 
 
-async def _check_movable(bus: Client, route: RouteInfo, name: str) -> None:
+async def _check_movable(bus: Client, route: RouteInfo, name: str, where: str) -> None:
+    reads = Condition(where).variables if where else frozenset()
+    if ROUTE in where or ("topic" in reads and route.to not in where) or ("key" in reads and route.new_key):
+        raise FailedPreconditionError(
+            f"the filter of group {name} could skip the copies of records that it selects, because a copy "
+            f"has another topic, header {ROUTE} or key; first change the filter: {where}"
+        )
     if failed := await count_failed(bus, route):
         raise FailedPreconditionError(
             f"the route has {counted(failed, 'dead letter')} in {route.dead_letter}; redrive or discard them "
