@@ -173,6 +173,33 @@ async def test_what_a_thread_says_of_its_record_is_told_on_the_loop(start: Run) 
     assert threads == [threading.current_thread()]
 
 
+@pytest.mark.parametrize("end", ["returns", "waits", "fails", "times out", "survives its cancellation"])
+async def test_each_call_starts_from_the_same_context(end: str, start: Run) -> None:
+    tenant: ContextVar[object] = ContextVar("tenant")
+    tenant.set("nobody")
+    seen = []
+
+    async def handle(record: Record) -> None:
+        before = tenant.get()
+        tenant.set(record.offset)
+        try:
+            if end == "fails":
+                raise ValueError
+            if end != "returns":
+                await asyncio.sleep(0 if end == "waits" else 60)
+        except asyncio.CancelledError:
+            if end == "times out":
+                raise
+        finally:
+            seen.append((before, tenant.get()))
+            tenant.set("set at the end")
+
+    connection = FakeConnection([record(0), record(1)])
+    await start(decorate(handle, timeout=0.01), connection)
+    await connection.until(2)
+    assert seen == [("nobody", 0), ("nobody", 1)]
+
+
 async def test_threads_see_the_context_of_who_started_the_runner(start: Run) -> None:
     who: ContextVar[str] = ContextVar("who", default="nobody")
     seen: list[str] = []

@@ -68,6 +68,11 @@ class Calls:
         self.under_way: dict[SideCall, None] = {}
         self._in_threads: set[asyncio.Task[Any]] = set()
 
+    @property
+    def is_hung(self) -> bool:
+        """Tell whether calls that are no longer awaited take up all threads."""
+        return len(self._threads.unfinished) - len(self._in_threads) >= _THREADS
+
     async def call(
         self,
         function: Callable[[Any], Any],

@@ -42,9 +42,12 @@ from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
 from holdfast.client.model.handler_errors import LeaseUnconfirmed, RetryLater
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
+from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 #: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
+#: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
+HUNG_SECONDS = 10.0
 
 _NONE: Mapping[Job, BaseException] = MappingProxyType({})
 
@@ -120,6 +123,7 @@ class RunnerCore:
         self._ending: dict[Job, None] = {}
         #: The number of abandoned calls that still occupy a slot.
         self._abandoned = 0
+        self._last_abandoned_at = -math.inf
         #: With hooks, a partition's records are handled only between ``on_assigned`` and ``on_revoked``.
         self._hooked = options.on_assigned is not None or options.on_revoked is not None
         held = self._hooked or options.lets_go
@@ -189,6 +193,23 @@ class RunnerCore:
     def left(self) -> bool:
         """Tell whether the runner has finished: all outcomes are reported, and no call will begin."""
         return self._phase is _Phase.LEFT
+
+    def status(self, now: float) -> WorkerStatus:
+        """Tell whether a call can begin once a record and a slot are there. Any thread may ask."""
+        if self._phase is not _Phase.RUNNING:
+            return WorkerStatus(WorkerState.STOPPING)
+        cores = [core for core in (self, self.beside) if core is not None]
+        if (abandoned := sum(core._abandoned for core in cores)) >= self._options.concurrency:
+            is_hung = now - max(core._last_abandoned_at for core in cores) >= HUNG_SECONDS
+            reason = f"all its places are taken by calls that timed out and do not end ({abandoned})"
+            return WorkerStatus(WorkerState.STUCK if is_hung else WorkerState.WAITING, reason)
+        if self.awaits_leases:
+            return WorkerStatus(WorkerState.WAITING, "the leader has not confirmed its leases")
+        if self._flow_control.resting:
+            return WorkerStatus(WorkerState.RESTING, "its breaker is open")
+        if self.is_held:
+            return WorkerStatus(WorkerState.RESTING, "a record that may have killed workers runs alone")
+        return WorkerStatus(WorkerState.WORKING)
 
     # -- events -----------------------------------------------------------------------
 
@@ -583,6 +604,7 @@ class RunnerCore:
             quietly: log no warning.
         """
         del self._ending[job]
+        self._last_abandoned_at = now
         self._abandoned += 1
         if not quietly:
             out.append(Warn(self._left_behind(job), tuple(each.record for each in job.batch), job))

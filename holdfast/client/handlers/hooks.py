@@ -44,6 +44,9 @@ class Hooks:
         spawn: starts a task.
         opened: called with the partitions whose records may now be handled.
         let_go: called with a revoked partition that may now move.
+
+    Attributes:
+        stalled: the tasks whose ``on_assigned`` has failed or taken long, and has not succeeded yet.
     """
 
     def __init__(
@@ -81,6 +84,7 @@ class Hooks:
         self._given_up: asyncio.Future[None] | None = None
         #: The member is leaving, so further changes of its assignment call no hook.
         self._leaving = False
+        self.stalled: set[asyncio.Task[None]] = set()
 
     def assigned(self, partitions: Sequence[Partition]) -> None:
         """Call ``on_assigned`` for new partitions, then open them."""
@@ -91,6 +95,7 @@ class Hooks:
         task = self._begin(self._assign(partitions, coming, self._before(partitions)), partitions)
         self._assigning[task] = None
         task.add_done_callback(self._assigning.pop)
+        task.add_done_callback(self.stalled.discard)
 
     def revoked(self, partition: Partition, until: float | None) -> None:
         """Call ``on_revoked`` for a partition, then let it go.
@@ -223,10 +228,15 @@ class Hooks:
 
     async def _tried(self, hook: Hook, partitions: list[Partition], pause: float) -> bool:
         places = _text(partitions)
-        text = "%s: on_assigned has been running for %g s; records of %s wait for it"
-        slow = self._timers.call_later(_LONG, partial(logger.warning, text, self._name, _LONG, places))
         task = asyncio.current_task()
         assert task is not None
+
+        def note_slow() -> None:
+            self.stalled.add(task)
+            text = "%s: on_assigned has been running for %g s; records of %s wait for it"
+            logger.warning(text, self._name, _LONG, places)
+
+        slow = self._timers.call_later(_LONG, note_slow)
         self._asking.add(task)
         if self._given_up is None:
             self._given_up = asyncio.get_running_loop().create_future()
@@ -235,6 +245,7 @@ class Hooks:
         except Exception as error:
             if self._leaving:
                 return False
+            self.stalled.add(task)
             text = "%s: on_assigned failed for %s: it is called again in %g s, and their records wait"
             logger.warning(text, self._name, places, pause, exc_info=error)
             return False

@@ -72,7 +72,8 @@ class Invoking:
             TypeError: the handler returned a generator.
         """
         if self._transaction is None and not self._batches:
-            await self._done(await self._begin(self._values_of_one(job)))
+            if (returned := await self._begin(self._values_of_one(job))) is not None:
+                await self._done(returned)
             return
         values, records = self._values(job, apart)
         if self._transaction is None:

@@ -34,6 +34,7 @@ from holdfast.client.handlers.job import (
     Settle,
     Warn,
 )
+from holdfast.client.handlers.own_context import in_own_context
 from holdfast.client.handlers.pruning import Pruning
 from holdfast.client.handlers.replaying import LEAVE_GRACE, Replaying
 from holdfast.client.handlers.scope import Scope
@@ -47,6 +48,7 @@ from holdfast.client.model.events import ReplayOffered
 from holdfast.client.model.handler_errors import LeaseOverdue, LeaseUnconfirmed, PayloadError, RunBroken
 from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
+from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import (
     HoldfastError,
     InternalError,
@@ -71,7 +73,7 @@ _LAST_WAIT = 1.0
 class Runner:
     """Calls a handler with the records of a connection, until it is stopped.
 
-    Context variables that a coroutine sets may still be set in a later call; threads start afresh.
+    Each call starts with the context variables of the code that made the runner.
 
     Args:
         transaction: needed by handlers of ``exactly_once`` groups.
@@ -163,7 +165,7 @@ class Runner:
             spawn=self._spawn,
             committed=lambda: connection.committed,
         )
-        #: Calls run in copies of the creator's context, which keeps their variables apart where possible.
+        #: Calls run in copies of the creator's context, which keeps their variables apart.
         self._context = copy_context()
         #: The begun jobs that wait for a free worker task.
         self._begun: deque[Job] = deque()
@@ -328,6 +330,18 @@ class Runner:
     def busy(self) -> int:
         """Return the number of running calls, those of a replay included."""
         return self._core.busy + (0 if self._beside is None else self._beside._core.busy)
+
+    @property
+    def status(self) -> WorkerStatus:
+        """Tell whether a call can begin, and if not, why. Any thread may ask."""
+        status = self._core.status(self._timers.time())
+        if status.state.is_ready and self._hooks.stalled:
+            if self._calls.is_hung:
+                return WorkerStatus(WorkerState.STUCK, "all threads for hooks hang in calls that timed out")
+            return WorkerStatus(WorkerState.WAITING, "on_assigned fails, or takes long")
+        if status.state.is_ready and not self.joined:
+            return WorkerStatus(WorkerState.WAITING, f"it is not in its group {self.handler.options.group}")
+        return status
 
     # -- records in ---------------------------------------------------------------------
 
@@ -546,7 +560,7 @@ class Runner:
                 raise asyncio.CancelledError
             with self._spans.around(job):
                 job.within = copy_context()
-                await self._invoking[job.handler or self.handler].call(job, apart)
+                await in_own_context(self._invoking[job.handler or self.handler].call(job, apart))
         except GeneratorExit:
             raise
         except BaseException as raised:  # noqa: BLE001  (whatever it is, the record needs its outcome)

@@ -15,6 +15,9 @@ class Threads:
 
     Args:
         name: the prefix of the threads' names.
+
+    Attributes:
+        unfinished: the calls that run or are queued.
     """
 
     def __init__(self, limit: int, name: str) -> None:
@@ -23,9 +26,11 @@ class Threads:
         self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._idle = threading.Semaphore(0)
         self._started = 0
+        self.unfinished: set[Callable[[], None]] = set()
 
     def submit(self, call: Callable[[], None]) -> None:
         """Run a call in a thread. The call must not raise; it is queued while all threads are busy."""
+        self.unfinished.add(call)
         self._calls.put(call)
         if not self._idle.acquire(blocking=False) and self._started < self._limit:
             self._started += 1
@@ -42,5 +47,6 @@ class Threads:
             if call is None:
                 return
             call()
+            self.unfinished.discard(call)
             self._idle.release()
             del call  # The call's objects are freed while the thread waits.

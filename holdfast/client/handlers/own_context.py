@@ -1,0 +1,30 @@
+"""Runs a coroutine with context variables of its own, without the cost of a task."""
+
+from __future__ import annotations
+
+import types
+from collections.abc import Coroutine, Generator
+from contextvars import copy_context
+from typing import Any
+
+_ENDED = object()
+
+
+@types.coroutine
+def in_own_context(call: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
+    """Await a coroutine, and run each of its steps in one copy of the current context."""
+    run, steps = copy_context().run, call.__await__()
+    # With a default, ``next`` ends a call without a StopIteration, which is slow to catch.
+    awaited = run(next, steps, _ENDED)
+    while awaited is not _ENDED:
+        try:
+            yield awaited
+        except BaseException as error:  # noqa: BLE001  (the coroutine gets the task's cancellation)
+            thrown = [error]
+        else:
+            awaited = run(next, steps, _ENDED)
+            continue
+        try:
+            awaited = run(call.throw, thrown.pop())
+        except StopIteration:
+            return
