@@ -698,7 +698,7 @@ class LetGo(_message.Message):
     def __init__(self, slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms", "has_backlog", "is_suspect")
+    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms", "has_backlog", "is_suspect", "follows_loss")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -708,6 +708,7 @@ class Delivery(_message.Message):
     ACK_INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
     HAS_BACKLOG_FIELD_NUMBER: _ClassVar[int]
     IS_SUSPECT_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWS_LOSS_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     lease: int
@@ -717,7 +718,8 @@ class Delivery(_message.Message):
     ack_interval_ms: int
     has_backlog: bool
     is_suspect: bool
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ..., has_backlog: bool = ..., is_suspect: bool = ...) -> None: ...
+    follows_loss: bool
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ..., has_backlog: bool = ..., is_suspect: bool = ..., follows_loss: bool = ...) -> None: ...
 
 class SparseBatch(_message.Message):
     __slots__ = ("slot", "base", "runs", "append_time_us", "append_time_deltas_us", "attempts", "batch")

@@ -201,6 +201,9 @@ async def test_records_of_a_killed_member_go_to_another() -> None:
         await bus.settle()
         await bus.advance(120)
         assert [attempt for _, attempt in by] == [1, 1]  # The record was not known to run alone.
+        await bus.publish("t", "y")
+        await bus.settle()
+        assert [record.redelivered for record in bus.calls("g")] == [False, True, False]
         with pytest.raises(InvalidArgumentError, match="no member 'g-1'; there are: g-"):
             bus.kill(first)
 

@@ -57,6 +57,12 @@ class Fetched:
     has_backlog: bool = False
     is_suspect: bool = False
 
+    @property
+    def follows_loss(self) -> bool:
+        """Tell whether some of the records may have been with a member that died or fell silent."""
+        whole = any(slices[0].first < flow.lost_below for flow, slices in self.whole)
+        return whole or any(it.offsets[0] < it.flow.lost_below for it in self.sparse)
+
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
         self.whole.append((flow, slices))
         self.records += sum(it.records for it in slices)

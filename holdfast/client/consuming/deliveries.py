@@ -12,7 +12,7 @@ def settled_through(record: Record, wrapper: Acknowledger) -> Record:
     if type(source) is not Delivery:
         return record._replace(subscription=wrapper)
     copy = Delivery(wrapper, source.issuer, source.number, source.sent_us)
-    copy.broken_at = source.broken_at
+    copy.broken_at, copy.follows_loss = source.broken_at, source.follows_loss
     return record._replace(subscription=copy)
 
 

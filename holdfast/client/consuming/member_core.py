@@ -457,6 +457,7 @@ class MemberCore:
         waiting, begun = records.number(delivery.lease)
         source = Delivery(self.owner, records, waiting.ticket.number, self.leases.sent_us())
         source.has_backlog, source.is_suspect = delivery.has_backlog, delivery.is_suspect
+        source.follows_loss = delivery.follows_loss
         parts = []
         for stored in delivery.batches[:]:
             self.credits.bytes_came += len(data := stored.batch)

@@ -15,7 +15,16 @@ SUBSCRIPTION_FIELD: Final = 8
 class Delivery:
     """Holds a member and the number of one of its deliveries, and forwards other attributes to the member."""
 
-    __slots__ = ("_member", "broken_at", "has_backlog", "is_suspect", "issuer", "number", "sent_us")
+    __slots__ = (
+        "_member",
+        "broken_at",
+        "follows_loss",
+        "has_backlog",
+        "is_suspect",
+        "issuer",
+        "number",
+        "sent_us",
+    )
 
     def __init__(self, member: Any, issuer: object, number: int, sent_us: int = 0) -> None:
         self._member = member
@@ -27,6 +36,8 @@ class Delivery:
         self.has_backlog = False
         #: The only record of this delivery may have killed earlier members.
         self.is_suspect = False
+        #: Some records of this delivery may have been with a member that died or fell silent.
+        self.follows_loss = False
         #: The first offset of each key that was nacked or lost, by topic, partition and key.
         self.broken_at: dict[tuple[str, int, bytes | None], int] = {}
 

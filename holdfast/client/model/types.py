@@ -14,7 +14,7 @@ from typing_extensions import TypeVar
 
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.bookmark import Bookmark, BookmarkAfter, no_bookmark
-from holdfast.client.model.delivery import subscription_of
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, subscription_of
 from holdfast.client.model.times import Duration, from_us, moment
 from holdfast.common.redrives import is_copy, may_have_copies
 from holdfast.errors import FailedPreconditionError
@@ -147,6 +147,14 @@ class Record(NamedTuple, Generic[Payload_co]):
     def redriven(self) -> bool:
         """Tell whether this is a copy that a redrive published; the original may be in the topic too."""
         return is_copy(self.topic, self.headers)
+
+    @property
+    def redelivered(self) -> bool:
+        """Tell whether the record has failed before, or may have been with a member that crashed.
+
+        This is a hint for handlers and ``join``. It does not show a repeat after a seek or an election.
+        """
+        return self.attempt > 1 or getattr(self[SUBSCRIPTION_FIELD], "follows_loss", False)
 
     @property
     def replay(self) -> str | None:

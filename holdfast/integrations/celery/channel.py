@@ -293,7 +293,7 @@ class Channel(virtual.Channel):
             try:
                 payload = json.loads(record.value)
                 payload["properties"]["delivery_tag"] = tag
-                payload["properties"]["delivery_info"]["redelivered"] = record.attempt > 1
+                payload["properties"]["delivery_info"]["redelivered"] = record.redelivered
                 message = self.Message(payload, channel=self)
             except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError):
                 logger.error("rejecting %s@%d, which is not a Celery message", record.topic, record.offset)

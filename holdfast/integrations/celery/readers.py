@@ -70,7 +70,7 @@ class QueueReader(Reader):
             group,
             definition,
             max_in_flight=_limited(prefetch),
-            # If the process dies, this many tasks lose an attempt. Without a pool, all may be running.
+            # Below feature level 7, a crash costs this many tasks an attempt. Without a pool, all may run.
             concurrency=_limited(concurrency or prefetch),
             give_up_after=None,
             on_event=self._log,

@@ -59,7 +59,7 @@ def test_a_long_task_runs_once_beside_chords_commands_crashes_and_a_shutdown(bus
     assert waiting(bus, "celery.celery") == 0
 
 
-def test_a_killed_worker_fails_only_its_running_tasks_and_a_worker_stops_in_an_outage(tmp_path):
+def test_a_killed_worker_fails_no_task_and_a_worker_stops_in_an_outage(tmp_path):
     with LocalCluster(tmp_path / "brokers", size=1) as cluster:
         (address,) = cluster.endpoints
         options = {"TASK_FOLDER": str(tmp_path), "TASK_ATTEMPTS": "1"}
@@ -72,7 +72,7 @@ def test_a_killed_worker_fails_only_its_running_tasks_and_a_worker_stops_in_an_o
             (tmp_path / "gate").touch()
             with running(*command, "--pool=gevent", **options) as process:
                 eventually_sync(lambda: all(result.ready() for result in results))
-                assert [result.state for result in results] == ["FAILURE"] * 2 + ["SUCCESS"] * 4
+                assert [result.state for result in results] == ["SUCCESS"] * 6
                 cluster.kill_all()
                 process.terminate()
                 assert process.wait(60) == 0
