@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
+from importlib import import_module
 
 import msgspec
 
@@ -118,7 +119,10 @@ def report(histories: Iterable[History]) -> Report:
     for history in histories:
         follower = Follower(history.limits, history.configuration)
         outcomes.append(Outcome([follower.apply(entry) for entry in history.entries], follower.stream()))
-    return Report(asdict(StateLimits()), outcomes)
+    # From release 0.6 on, the limits depend on the feature level.
+    limits_of = getattr(import_module("holdfast.cluster.state.limits"), "limits_of", None)
+    own = limits_of(import_module("holdfast.cluster.levels").LATEST) if limits_of else StateLimits()
+    return Report(asdict(own), outcomes)
 
 
 if __name__ == "__main__":
