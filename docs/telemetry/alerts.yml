@@ -254,6 +254,27 @@ groups:
           summary: 'The filter of group {{ $labels.group }} failed on about {{ $value | humanize }} records, which were not delivered'
           description: 'For the last error and its cure, run: holdfast group describe {{ $labels.group }}'
 
+      # A broker keeps an old report after its relay has moved to another broker, so the lowest age counts.
+      # The series without a topic comes from the relay's own process.
+      - alert: HoldfastOutboxLate
+        expr: max by (table) (min without (instance) (holdfast_outbox_oldest_row_seconds)) > 300
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A row of outbox {{ $labels.table }} has not been published for {{ $value | humanizeDuration }}'
+          description: 'Run holdfast doctor, and read the log of the relay.'
+
+      # This rule needs the metrics of the relay's own process. The alert ends after a day.
+      - alert: HoldfastRelayMissing
+        expr: >-
+          count by (job, table) (last_over_time(holdfast_outbox_oldest_row_seconds{topic=""}[1d]))
+          unless count by (job, table) (holdfast_outbox_oldest_row_seconds{topic=""})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No relay of {{ $labels.job }} reads outbox {{ $labels.table }}'
+          description: 'Start the relay. If it runs, its log says why it cannot read the database.'
+
       - alert: HoldfastRouteWaits
         expr: max by (route) (holdfast_route_waiting) == 1
         for: 5m

@@ -219,6 +219,16 @@ def of_groups(
 
 def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
     """Yield the findings about committed events that a relay could not publish."""
+    refused = {(table, topic) for table, topic, _ in activity.set_aside}
+    late = [each for each in activity.unpublished if each[2] >= BEHIND_SECONDS]
+    for table, topic, age in sorted(late, key=lambda each: -each[2])[:limit]:
+        title = f"A row of outbox {table!r} has waited {duration(age)} for topic {topic!r}"
+        advice = "The relay's log has the cause. Check that the topic exists and has an idempotency_ttl."
+        if (table, topic) in refused:
+            advice = (
+                "Rows of this topic are set aside. In strict order, the later rows of their keys wait too."
+            )
+        yield Finding("warn", title, advice, ("topics",), command("topic describe", topic))
     for table, topic, rows in activity.set_aside[:limit]:
         title = f"Outbox {table!r} has set aside {counted(rows, 'row')} for topic {topic!r}"
         advice = (

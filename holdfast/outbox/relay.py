@@ -16,9 +16,10 @@ from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import MAX_RECORDS
+from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.tasks import cancel
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError
-from holdfast.outbox.rows import Row, Rows
+from holdfast.outbox.rows import Backlog, Row, Rows
 
 logger = logging.getLogger(__name__)
 
@@ -26,8 +27,10 @@ _T = TypeVar("_T")
 
 #: Seconds a topic rests that cannot be published to, and the longest wait for a database that is away.
 REST = 30.0
-#: Seconds between two reports of the rows that are set aside.
+#: Seconds between two reports of the rows that are late or set aside.
 REPORT_EVERY = 30.0
+#: Younger rows are not reported, so that a healthy outbox replaces no report of another with the same name.
+_REPORTED_AGE = 30.0
 #: Rows taken at once, at most.
 _MAX_BATCH = 4_000
 #: Seconds for which a round waits for its topics. A slower topic goes on beside the next rounds.
@@ -85,7 +88,7 @@ class Relay:
     If the brokers can never accept a record, for example because it is too large, the relay logs that and
     sets the row's column ``failed``. ``holdfast doctor`` shows such rows, and the outbox's ``resend`` sends
     them again. A topic that fails is retried after half a minute. A failing or throttled topic delays only
-    its own rows.
+    its own rows. The relay reports the age of the oldest row to the brokers, and as a metric.
 
     Args:
         bus: an open client.
@@ -132,7 +135,7 @@ class Relay:
         #: Rows that are published, or never will be, and are not put away yet.
         self._done: list[int] = []
         self._failed: dict[int, str] = {}
-        self._reported: dict[str, int] = {}
+        self._reported: dict[str, Backlog] = {}
         self._report_at = 0.0
         self._reporting: asyncio.Task[None] | None = None
         self._stopping = False
@@ -205,10 +208,9 @@ class Relay:
             if not self._locked:
                 return False
         now = self._clock.time()
-        if now >= self._report_at and (self._reporting is None or self._reporting.done()):
+        if now >= self._report_at:
             self._report_at = now + REPORT_EVERY
-            counts = await self._do(self._outbox.count_failed, self._connection)
-            self._reporting = asyncio.create_task(self._report(counts))
+            await self._measure()
         self._resting = {topic: until for topic, until in self._resting.items() if until > now}
         unsent = (row for each in self._publishing.values() for some in each.unsent for row in some)
         if sum(len(row.value) for row in unsent) > _MAX_UNSENT_BYTES:
@@ -230,18 +232,27 @@ class Relay:
         await self._collect()
         return True
 
-    async def _report(self, counts: dict[str, int]) -> None:
-        """Tell the brokers how many rows are set aside. Publishing never depends on the answer."""
+    async def _measure(self) -> None:
+        """Set the relay's metric, which needs no broker, and begin a report unless one is under way."""
+        backlog = await self._do(self._outbox.backlog, self._connection)
+        if (metrics := client_metrics()) is not None:
+            metrics.outbox_read(self._outbox.table, max((each.age for each in backlog.values()), default=0))
+        if self._reporting is None or self._reporting.done():
+            stuck = {topic: it for topic, it in backlog.items() if it.set_aside or it.age >= _REPORTED_AGE}
+            before, self._reported = self._reported, stuck
+            self._reporting = asyncio.create_task(self._report(before, stuck))
+
+    async def _report(self, before: dict[str, Backlog], stuck: dict[str, Backlog]) -> None:
+        """Tell the brokers what is late or set aside. Publishing never depends on the answer."""
         if (report := getattr(self._bus, "report_outbox", None)) is None:
             return  # The user's own publisher needs only the methods of ``Publisher``.
-        before, self._reported = self._reported, counts
-        for topic, rows in (dict.fromkeys(before, 0) | counts).items():
+        for topic, (rows, age) in (dict.fromkeys(before, Backlog()) | stuck).items():
             try:
-                await report(self._outbox.table, topic, rows)
+                await report(self._outbox.table, topic, rows, age=age)
             except HoldfastError as error:
-                if rows and rows != before.get(topic):
-                    text = "outbox %s: cannot tell the brokers that %d rows of topic %r are set aside: %s"
-                    logger.warning(text, self._outbox.table, rows, topic, error)
+                if topic in stuck and (topic not in before or rows != before[topic].set_aside):
+                    text = "outbox %s: cannot tell the brokers that rows of topic %r are %s: %s"
+                    logger.warning(text, self._outbox.table, topic, "set aside" if rows else "late", error)
 
     async def _collect(self) -> None:
         """Delete the published rows, free the topics whose tasks have ended, and raise their errors."""
@@ -283,7 +294,8 @@ class Relay:
             del self._done[: len(done)]
             for number in failed:
                 del self._failed[number]
-            if failed and not self._reported:  # Counting reads the whole table, so later failures wait.
+            # Counting reads the whole table, so only the first failure is reported at once.
+            if failed and not any(each.set_aside for each in self._reported.values()):
                 self._report_at = 0.0
 
     async def _publish(self, topic: str, requests: deque[list[Row]]) -> None:

@@ -29,6 +29,10 @@ TAKE_BYTES = 8 << 20
 
 #: Of the one relay that publishes, and of the making of the table.
 _LOCK = 0x686F6C64
+#: If the caller sets the event time, ``created_us`` says nothing of the row's age. This header then has the
+#: time of ``put``, because another column would need a migration. The relay does not publish the header.
+_PUT_US = "holdfast-outbox-put-us"
+_HEADERS = msgspec.msgpack.Decoder(tuple[tuple[str, bytes], ...])
 
 _CREATE = """
 CREATE TABLE IF NOT EXISTS {table} (
@@ -65,7 +69,11 @@ INSERT INTO {table} (token, topic, rkey, body, headers, created_us)
 VALUES (:token, :topic, :rkey, :body, :headers, :created_us)
 """
 
-_FAILED = "SELECT topic, count(*) FROM {table} WHERE failed IS NOT NULL GROUP BY 1 ORDER BY 1 LIMIT 100"
+_BACKLOG = """
+SELECT oldest.topic, topics.set_aside, oldest.created_us, oldest.headers FROM (
+    SELECT min(id) AS id, count(failed) AS set_aside FROM {table} GROUP BY topic ORDER BY 1 LIMIT 100
+) AS topics JOIN {table} AS oldest ON oldest.id = topics.id
+"""
 _RESEND = "UPDATE {table} SET failed = NULL WHERE failed IS NOT NULL AND topic = coalesce(:topic, topic)"
 
 _TAKE = """
@@ -125,6 +133,21 @@ class Row(NamedTuple):
     created_us: int
 
 
+class Backlog(NamedTuple):
+    """Holds the number of a topic's rows that are set aside, and the age in seconds of its oldest row."""
+
+    set_aside: int = 0
+    age: float = 0.0
+
+
+def _put_us(created_us: int, headers: bytes) -> int:
+    """Return when a row was put. A damaged row stalls the relay, so it must have an age too."""
+    try:
+        return int(dict(_HEADERS.decode(headers)).get(_PUT_US, created_us))
+    except (msgspec.DecodeError, ValueError):
+        return created_us
+
+
 class Rows:
     """Holds the table and the statements that all outboxes share.
 
@@ -157,7 +180,8 @@ class Rows:
         if not isinstance(topic, str) or not topic:
             raise InvalidArgumentError("topic must be a name", metadata={"field": "topic"})
         token = uuid.uuid4().bytes if idempotency_key is None else to_idempotency_key(idempotency_key)
-        pairs = to_headers(headers) or ()
+        now_us = time.time_ns() // 1_000
+        pairs = to_headers(headers, None if timestamp is None else ((_PUT_US, b"%d" % now_us),)) or ()
         name = None if key is None else to_key(key)
         if name is not None and len(name) > DEFAULT_LIMITS.max_key_bytes:
             raise RecordTooLargeError(
@@ -170,7 +194,7 @@ class Rows:
             "rkey": name,
             "body": to_value(value),
             "headers": msgspec.msgpack.encode(pairs),
-            "created_us": time.time_ns() // 1_000 if timestamp is None else to_us(timestamp),
+            "created_us": now_us if timestamp is None else to_us(timestamp),
         }
 
     # -- for the relay, on a connection of its own ----------------------------------------
@@ -208,7 +232,7 @@ class Rows:
                 topic,
                 None if key is None else bytes(key),
                 bytes(body),
-                msgspec.msgpack.decode(bytes(headers), type=tuple[tuple[str, bytes], ...]),
+                tuple(pair for pair in _HEADERS.decode(bytes(headers)) if pair[0] != _PUT_US),
                 created_us,
             )
             for number, token, topic, key, body, headers, created_us in found
@@ -234,11 +258,14 @@ class Rows:
             self._change(connection, change, {"id": number, "failed": text})
         connection.commit()
 
-    def count_failed(self, connection: Any) -> dict[str, int]:
-        """Return the number of rows that are set aside, for the first 100 topics that have any."""
-        found = self._query(connection, _FAILED.format(table=self.table), {})
+    def backlog(self, connection: Any) -> dict[str, Backlog]:
+        """Describe the unpublished rows of the 100 topics that have waited longest."""
+        found = self._query(connection, _BACKLOG.format(table=self.table), {})
         connection.commit()
-        return dict(map(tuple, found))
+        return {
+            topic: Backlog(set_aside, max(0.0, time.time() - _put_us(created_us, bytes(headers)) / 1e6))
+            for topic, set_aside, created_us, headers in found
+        }
 
     def close(self, connection: Any) -> None:
         """Release the lock and close the connection. A pooled connection would otherwise keep the lock."""

@@ -7,26 +7,30 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class OutboxReport(_message.Message):
-    __slots__ = ("table", "topic", "rows", "time_us")
+    __slots__ = ("table", "topic", "rows", "time_us", "age_seconds")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
+    AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     table: str
     topic: str
     rows: int
     time_us: int
-    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
+    age_seconds: float
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ..., age_seconds: _Optional[float] = ...) -> None: ...
 
 class ReportOutboxRequest(_message.Message):
-    __slots__ = ("table", "topic", "rows")
+    __slots__ = ("table", "topic", "rows", "age_seconds")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
+    AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     table: str
     topic: str
     rows: int
-    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ...) -> None: ...
+    age_seconds: float
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., age_seconds: _Optional[float] = ...) -> None: ...
 
 class ReportOutboxResponse(_message.Message):
     __slots__ = ()

@@ -82,7 +82,7 @@ class MonitoringServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReportOutbox(self, request, context):
-        """Tells this broker about rows that an outbox's relay has set aside. It shows them for five minutes.
+        """Tells this broker about an outbox's rows that are late or set aside. It shows them for five minutes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -430,6 +430,7 @@ class Broker:
                     subscriptions=lambda: services[SubscribeService].sessions,
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
+                    outboxes=services[ActivityService].outboxes.recent,
                     archive_problem=lambda: (
                         node[Archive].problem or node[Archive].twins.problem or node[Archive].read_problem
                     ),

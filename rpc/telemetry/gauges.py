@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from holdfast.cluster.results import StandbyLag
 from holdfast.rpc.telemetry.prometheus import full_name, head, labelled
-from holdfast.v1 import archive_pb2, replays_pb2, routes_pb2
+from holdfast.v1 import archive_pb2, monitoring_pb2, replays_pb2, routes_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +151,7 @@ class BrokerGauges:
     archive_fails: bool = False
     archive_cache: int = 0
     archive_damaged: int = 0
+    outboxes: Collection[monitoring_pb2.OutboxReport] = ()
 
 
 #: The values of a series' labels, and its own.
@@ -522,6 +523,13 @@ GAUGES = (
         "Whether a route is blocked (1) or running (0)",
         ("route",),
         lambda g: [((route.name,), route.name in g.waiting_routes) for route in g.routes],
+    ),
+    Gauge(
+        "holdfast.outbox.oldest_row",
+        "s",
+        "Age of a topic's oldest unpublished row in an outbox, as a relay has reported it to this broker",
+        ("table", "topic"),
+        lambda g: [((each.table, each.topic), each.age_seconds) for each in g.outboxes],
     ),
     _of_replays("done", "{record}", "Records that a named replay has settled", lambda r: r.done),
     _of_replays(

@@ -35,7 +35,7 @@ from holdfast.rpc.telemetry.gauges import (
 from holdfast.storage import archive, delayed, erasures, lineage, marks, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
-from holdfast.v1 import replays_pb2, routes_pb2, topics_pb2
+from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2, topics_pb2
 
 #: Topics that are shown, and partitions read for them: more would make a scrape long for everybody.
 MAX_TOPICS = 1_000
@@ -74,6 +74,7 @@ class GaugeSource:
         archive_cache: Callable[[], int] = int,
         waiting_erasures: Callable[[], int] = int,
         archive_damaged: Callable[[], int] = int,
+        outboxes: Callable[[], Collection[monitoring_pb2.OutboxReport]] = tuple,
     ) -> None:
         self._archive_cache = archive_cache
         self._archive_damaged = archive_damaged
@@ -81,6 +82,7 @@ class GaugeSource:
         self._waiting_erasures = waiting_erasures
         self._spent_turns = spent_turns
         self._stalls = stalls
+        self._outboxes = outboxes
         self._waiting_routes = waiting_routes
         self._stamp_us = stamp_us
         self._subscriptions = subscriptions
@@ -117,6 +119,7 @@ class GaugeSource:
                     routes=_routes(self._store) if gauges.is_leader else (),
                     named_replays=_named_replays(self._store) if gauges.is_leader else (),
                     waiting_routes=self._waiting_routes(),
+                    outboxes=self._outboxes(),
                     clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
                 )
                 self._read_at = now

@@ -35,7 +35,7 @@ _INTERNAL = re.compile(
     r"|is_overdue|release_overdue|wait_for_leases|broker_selects_copies|compacted_topics|definition|max_lease_ms"
     r"|session"
     r"|is_outdated|lease|let_go|release_waiting|settled_before|subscription|take_one)"
-    r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(count_failed|finish|lock|row|take)|\w+\.(to_)?message"
+    r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(backlog|finish|lock|row|take)|\w+\.(to_)?message"
     r"|\w+Inbox\.(is_new|mark|pruned)"
 )
 

@@ -44,6 +44,11 @@ QUIET = {
     'holdfast_topic_backlog_used{group="g",topic="t"}': "0.4x480",
     'holdfast_archive_damaged_objects{instance="n1"}': "0x480",
     'holdfast_route_waiting{route="r"}': "0x480",
+    # The relay has moved from n1 to n2, and a second relay has taken over from the first.
+    'holdfast_outbox_oldest_row_seconds{instance="n1",table="o",topic="t"}': "900x480",
+    'holdfast_outbox_oldest_row_seconds{instance="n2",table="o",topic="t"}': "0x480",
+    'holdfast_outbox_oldest_row_seconds{job="relay",instance="a",table="o"}': "0x200",
+    'holdfast_outbox_oldest_row_seconds{job="relay",instance="b",table="o"}': "_x200 1x280",
     'holdfast_archive_failing{instance="n1"}': "0x480",
     'holdfast_archive_lag_seconds{topic="t"}': "3600x480",
     'holdfast_archive_requests_total{instance="n2",outcome="failed"}': "1x470 2x10",
@@ -166,6 +171,18 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
             'holdfast_route_missed_total{route="r"}': "0x470 5x10",
         },
         {"HoldfastRouteWaits", "HoldfastRouteErrors", "HoldfastRouteMissed"},
+    ),
+    "an outbox stalls": (
+        {'holdfast_outbox_oldest_row_seconds{instance="n2",table="o",topic="t"}': "0x440 15+15x40"},
+        {"HoldfastOutboxLate"},
+    ),
+    "a relay cannot reach the brokers": (
+        {'holdfast_outbox_oldest_row_seconds{job="relay",instance="b",table="o"}': "0x440 15+15x40"},
+        {"HoldfastOutboxLate"},
+    ),
+    "the last relay dies": (
+        {'holdfast_outbox_oldest_row_seconds{job="relay",instance="b",table="o"}': "0x400"},
+        {"HoldfastRelayMissing"},
     ),
     "consumers hold up producers": (
         {'holdfast_topic_backlog_used{group="g",topic="t"}': "1.02x480"},

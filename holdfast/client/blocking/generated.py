@@ -1059,15 +1059,20 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.replica_digests(topic, timeout=timeout))
 
-    def report_outbox(self, table: str, topic: str, rows: int, *, timeout: Duration | None = None) -> None:
+    def report_outbox(
+        self, table: str, topic: str, rows: int, *, age: Duration = 0, timeout: Duration | None = None
+    ) -> None:
         """Show in ``holdfast doctor``, for five minutes, how many rows an outbox has set aside.
 
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
+        Args:
+            age: how long the topic's oldest unpublished row has waited.
+
         Raises:
             FailedPreconditionError: the cluster runs release 0.5 or earlier.
         """
-        self._inner.run(self._client.report_outbox(table, topic, rows, timeout=timeout))
+        self._inner.run(self._client.report_outbox(table, topic, rows, age=age, timeout=timeout))
 
     def resolve_records(
         self,

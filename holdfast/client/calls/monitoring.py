@@ -14,7 +14,7 @@ from holdfast.client.model.monitoring import (
     from_summary,
     merge_activity,
 )
-from holdfast.client.model.times import Duration, Time, moment_us, seconds_of, to_seconds
+from holdfast.client.model.times import Duration, Time, moment_us, seconds_of, to_seconds, to_wait
 from holdfast.client.model.types import PartitionDigest
 from holdfast.client.transport.endpoint import GET_DIGEST, Method
 from holdfast.client.transport.survey import NoAnswer
@@ -124,11 +124,14 @@ class MonitoringCalls(Calls):
         return merge_activity([by_node[node_id] for node_id in sorted(by_node)])
 
     async def report_outbox(
-        self, table: str, topic: str, rows: int, *, timeout: Duration | None = None
+        self, table: str, topic: str, rows: int, *, age: Duration = 0, timeout: Duration | None = None
     ) -> None:
         """Show in ``holdfast doctor``, for five minutes, how many rows an outbox has set aside.
 
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
+
+        Args:
+            age: how long the topic's oldest unpublished row has waited.
 
         Raises:
             FailedPreconditionError: the cluster runs release 0.5 or earlier.
@@ -137,6 +140,7 @@ class MonitoringCalls(Calls):
             table=to_key(table, "table").decode(),
             topic=to_key(topic, "topic").decode(),
             rows=to_whole(rows, "rows"),
+            age_seconds=to_wait(age, "age"),
         )
         await self._connected.call(_OUTBOX, report, timeout)
 

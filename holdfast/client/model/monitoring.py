@@ -55,6 +55,8 @@ class Activity:
     set_aside: tuple[tuple[str, str, int], ...] = ()
     #: The name, the use, the maximum and the remedy of each limit on the cluster's totals.
     limits: tuple[tuple[str, int, int, str], ...] = ()
+    #: The table, the topic and the age in seconds of each oldest unpublished row that a relay has reported.
+    unpublished: tuple[tuple[str, str, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,12 +158,13 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
     for each in sorted((each for answer in answers for each in answer.elections), key=lambda it: it.time_us):
         elections.setdefault(each.term, Election(each.term, each.leader_id, moment(each.time_us)))
     reports = sorted((each for answer in answers for each in answer.outboxes), key=lambda it: it.time_us)
-    set_aside = {(each.table, each.topic): each.rows for each in reports}
+    outboxes = sorted({(each.table, each.topic): each for each in reports}.items())
     return Activity(
         tuple(_merge_samples(period, periods[period]) for period in sorted(periods)),
         tuple(elections[term] for term in sorted(elections)),
         tuple((it.node_id, moment(it.certificate_expires_us)) for it in answers if it.certificate_expires_us),
-        set_aside=tuple((*names, rows) for names, rows in sorted(set_aside.items()) if rows),
+        set_aside=tuple((*names, each.rows) for names, each in outboxes if each.rows),
+        unpublished=tuple((*names, each.age_seconds) for names, each in outboxes if each.age_seconds),
         limits=tuple((it.name, it.used, it.maximum, it.remedy) for each in answers for it in each.limits),
     )
 

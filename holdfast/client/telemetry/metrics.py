@@ -7,6 +7,7 @@ nothing. Calls of handlers are measured one by one: that is some microseconds ea
 from __future__ import annotations
 
 import threading
+import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ _Attributes = dict[str, str | int]
 #: A counter has at most this many series. Further ones share an overflow series, as in the SDK.
 _MOST = 2_000
 _OTHERS: frozenset[tuple[str, str | int]] = frozenset({("otel.metric.overflow", True)})
+#: The metric of an outbox ends if no relay has read the table for these seconds, so that an alert notices.
+_OUTBOX_SECONDS = 120
 
 
 class _Counter:
@@ -101,6 +104,23 @@ class ClientMetrics:
             "Connections that were dead after the process had slept",
             "{connection}",
         )
+        self._outboxes: dict[str, tuple[float, float]] = {}
+        meter.create_observable_gauge(
+            "holdfast.outbox.oldest_row",
+            [self._observe_outboxes],
+            "s",
+            "Age of the oldest unpublished row of an outbox, or 0; absent while no relay reads the table",
+        )
+
+    def outbox_read(self, table: str, age: float) -> None:
+        """Note the age of the oldest row of an outbox."""
+        self._outboxes[table] = age, time.monotonic() + _OUTBOX_SECONDS
+
+    def _observe_outboxes(self, _: CallbackOptions) -> list[Observation]:
+        from opentelemetry.metrics import Observation  # noqa: PLC0415  (a lazy import)
+
+        now, tables = time.monotonic(), self._outboxes.copy()
+        return [Observation(age, {"table": table}) for table, (age, until) in tables.items() if until > now]
 
     def waited_for_topic(self, topic: str, group: str) -> None:
         """Count that a handler begins another minute of waiting for a topic."""

@@ -38,7 +38,7 @@ class ActivityService(Service):
         self._topic_scan = Scanner(node, scan_topics)
         self._group_scan = Scanner(node, scan_groups)
         self._route_scan = Scanner(node, scan_route_targets)
-        self._outboxes = OutboxReports(node.clock)
+        self.outboxes = OutboxReports(node.clock)
         self._commits = CommitTimes(node.clock)
         self._samples: deque[pb.ActivitySample] = deque(maxlen=MAX_SAMPLES)
         self._elections: deque[pb.Election] = deque(maxlen=MAX_ELECTIONS)
@@ -88,14 +88,14 @@ class ActivityService(Service):
             node_id=self._node.topology.node_id,
             samples=[sample for sample in self._samples if sample.time_us > request.after_us],
             elections=self._elections,
-            outboxes=[each for each in self._outboxes.recent() if self._shows_topic(each.topic)],
+            outboxes=[each for each in self.outboxes.recent() if self._shows_topic(each.topic)],
             certificate_expires_us=0 if expiry is None else int(expiry().timestamp() * 1_000_000),
         )
 
     @call("Monitoring/ReportOutbox", on_topic("publish"))
     async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
-        """Note how many rows of a topic a relay has set aside."""
-        self._outboxes.add(request.table, request.topic, request.rows)
+        """Note how many rows of a topic a relay has set aside, and the age of its oldest row."""
+        self.outboxes.add(request.table, request.topic, request.rows, request.age_seconds)
         return pb.ReportOutboxResponse()
 
     @call("Monitoring/GetSummary", Free.SERVICE)

@@ -1,4 +1,4 @@
-"""Keeps what relays have reported about the rows that they set aside."""
+"""Keeps what relays have reported about rows that are late or set aside."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ MAX_PER_TOPIC = 100
 #: A relay repeats its reports, so an older report belongs to a relay that has stopped or has nothing to say.
 KEEP_US = 300_000_000
 _MAX_NAME = 255
+_MAX_AGE = 1e11
 
 
 class OutboxReports:
@@ -21,20 +22,23 @@ class OutboxReports:
         self._clock = clock
         self._reports: dict[tuple[str, str], pb.OutboxReport] = {}
 
-    def add(self, table: str, topic: str, rows: int) -> None:
+    def add(self, table: str, topic: str, rows: int, age: float) -> None:
         """Replace a report. A count of 0 is kept too, because it outdates the reports of other brokers."""
         if max(len(table), len(topic)) > _MAX_NAME:
             raise InvalidArgumentError(f"the name of a table or topic has at most {_MAX_NAME} characters")
+        if not 0 <= age < _MAX_AGE:
+            raise InvalidArgumentError(f"the age of a row must be 0 to {_MAX_AGE:g} seconds, not {age}")
         if (table, topic) not in self._reports:
-            topics = [each.topic for each in self.recent()]
+            self._reports = {(each.table, each.topic): each for each in self.recent()}
+            topics = [topic for _, topic in self._reports]
             if len(topics) >= MAX_REPORTS or topics.count(topic) >= MAX_PER_TOPIC:
                 limits = f"{MAX_REPORTS} reports, and {MAX_PER_TOPIC} for one topic"
                 raise LimitExceededError(f"a broker holds at most {limits}; see `holdfast doctor`")
-        report = pb.OutboxReport(table=table, topic=topic, rows=rows, time_us=self._clock.wall_us())
-        self._reports[table, topic] = report
+        self._reports[table, topic] = pb.OutboxReport(
+            table=table, topic=topic, rows=rows, age_seconds=age, time_us=self._clock.wall_us()
+        )
 
     def recent(self) -> list[pb.OutboxReport]:
-        """Forget the expired reports, and return the others."""
+        """Return the reports that have not expired. Any thread may call this."""
         since_us = self._clock.wall_us() - KEEP_US
-        self._reports = {key: each for key, each in self._reports.items() if each.time_us > since_us}
-        return list(self._reports.values())
+        return [each for each in self._reports.copy().values() if each.time_us > since_us]
