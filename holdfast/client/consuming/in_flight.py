@@ -231,9 +231,9 @@ class InFlightRecords:
         for part in parts:
             place = part.topic, part.partition
             partition = self.slots[part.slot] = self.partitions.setdefault(place, Partition(place))
-            has_moved = partition.seek_generation not in (None, part.seek_generation)
-            partition.slot, partition.fence = part.slot, part.fence
-            partition.seek_generation = part.seek_generation
+            generation = part.seek_generation or part.fence  # A seek changes an owned partition's fence.
+            has_moved = partition.seek_generation not in (None, generation)
+            partition.slot, partition.fence, partition.seek_generation = part.slot, part.fence, generation
             if has_moved:
                 partition.sought_at = self._number
             if has_moved or kept is None or len(partition.records) > MAX_LATE:

@@ -42,8 +42,9 @@ class Model:
         self.to_member.append(bus_pb2.SubscribeResponse(**message))
 
     def assign(self):
+        field = "fence" if self.in_order else "seek_generation"
         parts = [
-            {"topic": "t", "partition": p, "slot": self.slot + p, "seek_generation": self.generations[p]}
+            {"topic": "t", "partition": p, "slot": self.slot + p, field: self.generations[p]}
             for p in PARTITIONS
         ]
         self.tell(assignment={"partitions": parts})
