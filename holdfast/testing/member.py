@@ -183,10 +183,12 @@ class LocalRunner(Runner):
     def __init__(
         self, handler: Handler[Any, Any], member: Membership, *, begun: list[Record], **named: Any
     ) -> None:
-        super().__init__(handler, member, **named)
+        def note(job: Job) -> None:
+            begun.extend(each.record for each in job.batch if not each.skip)
+
+        super().__init__(handler, member, **named, on_begin=note)
         assert isinstance(member.link, LocalLink)
         self.link = member.link
-        self._begun_before = begun
 
     @property
     def has_room(self) -> bool:
@@ -197,7 +199,3 @@ class LocalRunner(Runner):
         """Calls that may end without virtual time."""
         jobs = {job for job in self._core.at_work if not clock.sleeps(self._at.get(job))}
         return jobs | {call for call in self._calls.under_way if not clock.sleeps(call.task)}
-
-    def _begin(self, job: Job) -> None:
-        self._begun_before += [each.record for each in job.batch if not each.skip]
-        super()._begin(job)

@@ -83,6 +83,7 @@ class Runner:
         live: the runner of the live records, if this one runs a replay beside it.
         scope: what the handlers of the worker share.
         process: the runners that pause while a suspect runs. By default these are this runner and ``live``.
+        on_begin: is told of each call before it begins.
 
     Attributes:
         joined: the group has accepted this member, and the connection has not failed since.
@@ -104,6 +105,7 @@ class Runner:
         live: Runner | None = None,
         scope: Scope | None = None,
         process: Process | None = None,
+        on_begin: Callable[[Job], None] | None = None,
     ) -> None:
         self.handler = handler
         self.joined = False
@@ -113,6 +115,7 @@ class Runner:
             raise InvalidArgumentError(f"{handler!r} needs transactions", metadata={"field": "transaction"})
         self._batches = handler.options.batch is not None
         self._live = live
+        self._on_begin = on_begin
         #: The runner that shares the slots with this one, while there is one.
         self._beside = live
         unknown = UnknownTypes(handler)
@@ -449,6 +452,8 @@ class Runner:
                 connection.release(record)
 
     def _begin(self, job: Job) -> None:
+        if self._on_begin is not None:
+            self._on_begin(job)
         if not (job.handler or self.handler).signature.is_async:
             for each in job.batch:  # The handler may settle its record itself, from its thread.
                 each.record = settled_through(each.record, self._from_threads)
