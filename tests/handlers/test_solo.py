@@ -157,6 +157,23 @@ async def test_a_suspect_that_is_taken_back_frees_the_process(worker):
     assert (list(worker.began), other.extended) == ([1, 0], [])
 
 
+@pytest.mark.parametrize("how", ["max_lease", "taken back"])
+async def test_a_suspect_that_hangs_frees_the_process_when_its_lease_is_over(worker, caplog, how):
+    quick, other = worker.add(1), worker.add(1000)
+    other.deliver(suspect(100))
+    await worker.advance(1)
+    quick.deliver(record(0))
+    await worker.advance(2.5 * PATIENCE)
+    assert list(worker.began) == [100]
+    assert caplog.text.count("still runs alone") == 1
+    if how == "max_lease":
+        other.is_overdue = lambda record: True
+    else:
+        list(worker.runners)[1].lost("orders", 0, 100)
+    await worker.advance(PATIENCE)
+    assert list(worker.began) == [100, 0]
+
+
 async def test_a_suspect_waits_for_a_call_on_another_event_loop(worker):
     began, may_end = threading.Event(), threading.Event()
 

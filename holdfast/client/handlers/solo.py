@@ -16,7 +16,7 @@ from typing import Any
 
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.group_connection import GroupConnection
-from holdfast.client.handlers.job import Decision
+from holdfast.client.handlers.job import Decision, Job
 from holdfast.client.handlers.timers import Timers
 from holdfast.errors import HoldfastError
 
@@ -158,12 +158,22 @@ class Solo:
         is_announced = await self._is_confirmed()
         if core.suspect is job and is_announced:
             self._do(core.begin_suspect(self._timers.time()))
-            await self._until(lambda: not core.at_work)
+            await self._wait_for_call(job)
         else:
             self._do(core.release_suspect(job))
         # Until the leader has the outcome, it would blame this record for a crash in any other call.
         await self._is_confirmed()
         return True
+
+    async def _wait_for_call(self, job: Job) -> None:
+        """Wait until a suspect's call ends, or its lease does, after which no crash is charged to it."""
+        is_first = True
+        while not await self._until(lambda: not self.core.at_work, PATIENCE):
+            if job.lost or self._connection.is_overdue(job.record):
+                return
+            if is_first:
+                logger.warning("%s still runs alone, and the other handlers of this process wait", job.place)
+            is_first = False
 
     async def _is_confirmed(self) -> bool:
         try:
