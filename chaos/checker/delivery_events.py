@@ -36,6 +36,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
             within this, taken together.
         late_s: a `Leader` event may come this much later than the leader.
         blames_on_proof: the cluster had feature level 7 from its start.
+        stores_leases: the leases of ``Receive`` were in the log from its start.
     """
 
     ended: float
@@ -45,6 +46,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
     skew_s: float = 0.0
     late_s: float = 0.0
     blames_on_proof: bool = False
+    stores_leases: bool = False
 
 
 class GroupDefined(msgspec.Struct, tag=True, gc=False):

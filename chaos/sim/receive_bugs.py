@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.cluster.delivery.group import stored_leases
 from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.settling.pending import Receipt
@@ -30,7 +31,13 @@ def _late_ack_unstored() -> AbstractContextManager[None]:
     return replaced(LiveGroup, "settle_late", settle_late)
 
 
+def _lease_not_restored() -> AbstractContextManager[None]:
+    """Make a new leader ignore the stored leases, so that it delivers records that callers still hold."""
+    return replaced(stored_leases, "restore", lambda *_: None)
+
+
 PLANTED = (
+    Planted("lease_not_restored", "a caller loses its records with the leader", _lease_not_restored),
     Planted("other_records", "a repeated Receive gives other records", _other_records),
     Planted("late_ack_unstored", "a late ack is confirmed and not stored", _late_ack_unstored),
 )

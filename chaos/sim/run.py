@@ -51,7 +51,7 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.scrub import Scrub
 from holdfast.cluster.state.machine import StateMachine
-from holdfast.common.feature_levels import BLAME
+from holdfast.common.feature_levels import BLAME, STORED_LEASES
 from holdfast.errors import HoldfastError, RemovedError
 
 #: Clusters come together, and clients to an end, within so many virtual seconds of calm.
@@ -439,6 +439,7 @@ class Run:
             skew_s=self._skew_s or 1e6,
             late_s=0.01,
             blames_on_proof=self.plan.level >= BLAME.level,
+            stores_leases=self.plan.level >= STORED_LEASES.level,
         )
 
     def _look_after(self) -> None:

@@ -140,6 +140,7 @@ class Sessions:
         self._claims: list[Joined | Unanswered] = []
         self.by_name: dict[str, Session] = {}
         self.losses: list[float] = []
+        self.conditions: Conditions | None = None
 
     def joined(self, event: Joined) -> None:
         one = self.by_name[event.session] = Session(event.client, event.session, event.started)
@@ -236,6 +237,9 @@ class Sessions:
         bound = handed.came + self._max_lease - SLACK
         if partition_moves:
             bound = min(bound, handed.came + self._handover - SLACK)
+        if handed.asked is not None and self.conditions is not None and self.conditions.stores_leases:
+            # The lease of a call outlives its leader. The next leader reads its end on another clock.
+            return min(done, bound, max(one.lost, one.over - self.conditions.skew_s))
         while True:
             for begin, _ in one.silences:
                 if begin + self._ack_timeout > handed.came:

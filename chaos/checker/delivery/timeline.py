@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Protocol, TypeVar
 
-from holdfast.chaos.checker.delivery.sessions import SLACK, Reigns, Session, Sessions
+from holdfast.chaos.checker.delivery.sessions import SLACK, Reigns, Session, Sessions, conditions
 from holdfast.chaos.checker.delivery_events import (
     DeadLetter,
     FlowAtRest,
@@ -235,6 +235,7 @@ def groups(view: View, late: float) -> list[Group]:
     _Sorter(view, found).sort()
     ends, silent = _by_group(view.of(SessionOver)), _by_group(view.of(Silent))
     for name, group in found.items():
+        group.sessions.conditions = conditions(view)
         group.sessions.close(reigns, joins.get(name, []), ends.get(name, []), silent.get(name, []))
     for shape in view.of(Reshaped):
         if shape.group in found:

@@ -121,7 +121,7 @@ WANTED: dict[str, set[str]] = {
         "route_counts_retries",
     },
     "a broker has too much to do": {"unbounded_queue", "heartbeat_behind_entries"},
-    "calls of programs without a stream": {"other_records", "late_ack_unstored"},
+    "calls of programs without a stream": {"other_records", "late_ack_unstored", "lease_not_restored"},
 }
 
 
