@@ -113,6 +113,18 @@ def test_what_was_to_go_and_stayed_comes_with_its_next_record() -> None:
     assert offsets(runner.opened([P0], 2.0)) == [0]
 
 
+def test_a_record_that_came_while_its_partition_was_to_go_waits_for_the_next_hook() -> None:
+    runner = core(batch=3, max_wait=1.0)
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    (job,) = begun(runner.deliver([record(0), record(1), record(2)], 0.0))
+    runner.revoke(*P0, 0.0, 30.0)
+    runner.deliver([record(3)], 1.0)
+    assert runner.ended(job, None, 1.5)[-2:] == [Revoke(P0, 30.0), Assign((P0,))]
+    assert begun(runner.tick(5.0)) == []
+    assert len(begun(runner.opened([P0], 6.0) + runner.tick(8.0))) == 1
+
+
 def test_a_partition_that_came_twice_waits_for_the_later_hook() -> None:
     runner = core()
     runner.assigned({P0: 5})

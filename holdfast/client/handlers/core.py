@@ -297,8 +297,7 @@ class RunnerCore:
                 job.is_refused = isinstance(error, RetryLater) and not error.opens_breaker
                 self._tell(job, verdict, now, out, apart)
         self._fill(now, out)
-        if self._ownership is not None:
-            self._ownership.part(self._busy_places, now, out)
+        self._part(now, out)
         self._finish(out)
         return out
 
@@ -318,8 +317,7 @@ class RunnerCore:
             for job in list(self._running):
                 self._cancel(job, Why.STOPPED, now, out)
         self._fill(now, out)
-        if self._ownership is not None:
-            self._ownership.part(self._busy_places, now, out)
+        self._part(now, out)
         self._finish(out)
         return out
 
@@ -388,7 +386,7 @@ class RunnerCore:
         out = [] if self._keeps else self._revoke(topic, partition)
         if self._ownership is not None:
             self._ownership.revoked((topic, partition), now + within)
-            self._ownership.part(self._busy_places, now, out)
+        self._part(now, out)
         return out
 
     def parted(self, partition: Partition) -> bool:
@@ -473,6 +471,18 @@ class RunnerCore:
     def _records_at_work(self) -> Iterable[Job]:
         for job in (*self._running, *self._ending):
             yield from job.batch
+
+    def _part(self, now: float, out: list[Decision]) -> None:
+        """Let go of the revoked partitions that are idle or overdue."""
+        if self._ownership is None:
+            return
+        gone = self._ownership.part(self._busy_places, now, out)
+        # A record that came after the revocation shows that its partition stays, and needs ``on_assigned``.
+        for place in () if self._keeps else gone:
+            waiting = self._queues.remove(partial(_of, *place), self._whole(*place))
+            for job in sorted(waiting, key=lambda job: job.record.offset):
+                self._ownership.met(place, out)
+                self._queues.add(job)
 
     def _busy_places(self) -> set[Partition]:
         """Return the partitions with running calls, or with waiting records that cannot be released."""

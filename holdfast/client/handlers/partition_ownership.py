@@ -84,18 +84,21 @@ class PartitionOwnership:
         if place in self._mine:
             self._going[place] = until
 
-    def part(self, busy: Callable[[], Collection[Partition]], now: float, out: list[Decision]) -> None:
-        """Let go of the revoked partitions that are idle or overdue.
+    def part(
+        self, busy: Callable[[], Collection[Partition]], now: float, out: list[Decision]
+    ) -> list[Partition]:
+        """Let go of the revoked partitions that are idle or overdue, and return them.
 
         Args:
             busy: partitions of which something is at work.
         """
         if not self._going:
-            return
+            return []
         working = busy()
-        for place, until in list(self._going.items()):
-            if place not in working or until <= now:
-                self._go(place, until, out)
+        gone = [place for place, until in self._going.items() if place not in working or until <= now]
+        for place in gone:
+            self._go(place, self._going[place], out)
+        return gone
 
     def _come(self, places: list[Partition], out: list[Decision]) -> None:
         if not places:
