@@ -98,6 +98,10 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         """Tell whether the group reads the topic of this name."""
         return topic in self.topics or (fits_any(topic, self.patterns) and not fits_any(topic, self.exclude))
 
+    def lacks(self, sources: Iterable[str]) -> list[str]:
+        """Return those of these topics and patterns that the group does not read."""
+        return sorted(name for name in {*sources} - {*self.topics, *self.patterns} if not self.reads(name))
+
     def names_all_of(self, other: Definition) -> bool:
         """Tell whether this definition has every topic and pattern of another one."""
         return set(other.topics) <= set(self.topics) and set(other.patterns) <= set(self.patterns)

@@ -14,6 +14,7 @@ from holdfast.storage.port import Reader, Table, Writer
 _ROW = struct.Struct(">BIqB")
 _FIXED = 1
 _HAS_LEASE = 2
+_HAS_TOPICS = 4
 
 #: Longest member id, and longest name kept, in bytes of UTF-8.
 MAX_MEMBER_BYTES = 64
@@ -28,6 +29,7 @@ class MemberRow(msgspec.Struct, frozen=True, gc=False):
     grace_ms: int  # The member stays in the group for this long after its stream has ended.
     joined_at_us: int
     lease: bytes = b""  # A receiver's `StoredLease` follows the name, from format 10 on.
+    topics: tuple[str, ...] = ()  # A handler has no lease here, and its topics and patterns follow instead.
 
 
 def cut_name(name: str) -> str:
@@ -44,11 +46,12 @@ def read(r: Reader, group: str, member: str) -> MemberRow | None:
 def write(w: Writer, group: str, member: str, row: MemberRow) -> None:
     """Set a member's row; a longer name is cut."""
     name = cut_name(row.name).encode()
-    flags = (_FIXED if row.fixed else 0) | (_HAS_LEASE if row.lease else 0)
+    flags = (_FIXED if row.fixed else 0) | (_HAS_LEASE if row.lease else _HAS_TOPICS if row.topics else 0)
+    rest = row.lease or " ".join(row.topics).encode()
     w.put(
         Table.MEMBERS,
         _key(group, member),
-        _ROW.pack(flags, row.grace_ms, row.joined_at_us, len(name)) + name + row.lease,
+        _ROW.pack(flags, row.grace_ms, row.joined_at_us, len(name)) + name + rest,
     )
 
 
@@ -90,6 +93,7 @@ def _key(group: str, member: str) -> bytes:
 def _decode(value: bytes) -> MemberRow:
     flags, grace_ms, joined, length = _ROW.unpack_from(value)
     end = _ROW.size + length
-    if len(value) < end or (len(value) > end) != bool(flags & _HAS_LEASE):
+    if len(value) < end or (len(value) > end) != bool(flags & (_HAS_LEASE | _HAS_TOPICS)):
         raise StorageError("a member's row has the wrong length")
-    return MemberRow(value[_ROW.size : end].decode(), bool(flags & _FIXED), grace_ms, joined, value[end:])
+    lease, topics = (b"", tuple(value[end:].decode().split())) if flags & _HAS_TOPICS else (value[end:], ())
+    return MemberRow(value[_ROW.size : end].decode(), bool(flags & _FIXED), grace_ms, joined, lease, topics)

@@ -14,9 +14,10 @@ from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow
-from holdfast.common.feature_levels import CAVEATS
+from holdfast.common.feature_levels import CAVEATS, REVISIONS
 from holdfast.errors import (
     FailedPreconditionError,
+    GroupConflictError,
     InvalidArgumentError,
     LimitExceededError,
     UnknownTopicError,
@@ -45,11 +46,17 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     has = None if row is None else definition_of(row)
     wanted = group_definition.check(group_definition.keeping_filter(op.definition, has))
     check_dead_letter_topic(w, wanted)
+    about = stored(row or GroupRow())
+    # A write that changes nothing undoes nothing, and may be a repetition after a lost answer.
+    if op.HasField("replaces") and op.replaces != about.revision and wanted != has:
+        raise GroupConflictError(
+            f"somebody has changed group {name!r} since it was read; read it again, and repeat the change",
+            metadata={"field": "replaces", "group_has": str(about.revision), "asked": str(op.replaces)},
+        )
     if row is None:
         _check_room(context)
         row = GroupRow()
         context.emit(GroupCreated(name))
-    about = stored(row)
     if has is not None:
         if op.implicit and not about.implicit:
             return _result(context, name)
@@ -63,6 +70,8 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     about.definition.CopyFrom(group_definition.to_message(wanted))
     about.implicit = op.implicit
     generation = max(row.generation + 1, context.index)
+    if context.level >= REVISIONS.level:
+        about.revision = generation
     groups.write(w, name, GroupRow(row.held, generation, about.SerializeToString(deterministic=True)))
     context.groups_changed.add(name)
     note_move(context, name)

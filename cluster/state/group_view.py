@@ -38,6 +38,7 @@ def group_message(
         implicit=about.implicit or not about.HasField("definition"),
         created_at_us=about.created_at_us,
         redeliveries=about.redeliveries,
+        revision=about.revision,
     )
     if about.HasField("definition"):
         found.definition.CopyFrom(about.definition)
@@ -82,11 +83,18 @@ def unknown_group(name: str) -> UnknownGroupError:
     )
 
 
+def dropped_topics(reader: Reader, group: groups_pb2.Group) -> list[str]:
+    """Return the topics and patterns that a group's members name, but the group does not read."""
+    named = {name for _, row in members.scan(reader, group.name) for name in row.topics}
+    return group_definition.sources_of(group.definition).lacks(named) if named else []
+
+
 def _add_members(reader: Reader, found: groups_pb2.Group) -> None:
     for member, row in members.scan(reader, found.name):
         found.members.add(
             id=member, name=row.name, fixed=row.fixed, grace_ms=row.grace_ms, joined_at_us=row.joined_at_us
-        )
+        ).topics.extend(row.topics)
+    found.dropped_topics.extend(dropped_topics(reader, found))
 
 
 def _add_partitions(reader: Reader, found: groups_pb2.Group) -> None:

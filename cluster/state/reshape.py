@@ -51,7 +51,7 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
         members.delete(w, name, leaving)
     for joining in op.join:
         joined = MemberRow(joining.name, joining.fixed, joining.grace_ms, context.time_us)
-        members.write(w, name, joining.id, joined)
+        members.write(w, name, joining.id, replace(joined, topics=tuple(joining.topics)))
     generation = max(row.generation + 1, context.index)
     for change in op.owners:
         flow = flows.read(w, name, change.topic_id, change.partition)

@@ -37,8 +37,12 @@ class Groups(Kind):
 
     async def write(self, bus: Client, change: Change) -> Table:
         old = with_changes(GroupDefinition(), self.arguments(change.before or {}))
+        revision = 0
         with suppress(errors.UnknownGroupError):
-            old = (await bus.group(change.keys[1])).definition or old
+            group = await bus.group(change.keys[1])
+            old, revision = group.definition or old, group.revision
+            if self._describe(group) not in (change.before, change.after):
+                raise errors.FailedPreconditionError("somebody has changed the group in the meantime")
         # With None, the brokers choose a default that suits the other settings, but they keep a filter.
         cleared = {
             each.name: each.default if each.feature or each.unit.is_list else None
@@ -46,7 +50,7 @@ class Groups(Kind):
             if key in change.reset or (key == "max_backoff" and key not in change.merged)
         }
         check_together(new := with_changes(old, cleared | self.arguments(change.wanted)))
-        return self._describe(await bus.put_group(change.keys[1], new))
+        return self._describe(await bus.put_group(change.keys[1], new, replaces=revision))
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         new = with_changes(GroupDefinition(), self.arguments(change.after))
@@ -116,8 +120,11 @@ class Groups(Kind):
 
 
 def _may_be_read(group: GroupInfo, source: str) -> bool:
-    """Tell whether a member may read a topic or pattern. Only the owners of partitions can show more."""
-    members = {each.id for each in group.members}
+    """Tell whether a member may read a topic or pattern. Only handlers and partition owners show more."""
+    named = (name for each in group.members for name in each.topics)
+    if any(fnmatchcase(name, source) or fnmatchcase(source, name) for name in named):
+        return True
+    members = {each.id for each in group.members if not each.topics}
     owners = {each.owner for each in group.partitions if fnmatchcase(each.topic, source)}
     has_owners = owners and group.definition and group.definition.ordering == "partition"
     return bool(members & owners if has_owners else members)

@@ -114,6 +114,7 @@ class Client(
                 # In a TestBus and in the simulator, each member stands for a process of its own.
                 process=lambda: THIS_PROCESS if self._effects is REAL else Process(),
                 routes=self.routes,
+                lag=self.lag,
             )
         )
         self._closed = False

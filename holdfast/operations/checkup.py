@@ -86,7 +86,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*findings.of_outboxes(activity, limit), *findings.of_totals(activity)]
-    groups = await checks.listed(bus.groups(timeout=timeout)) if routes else []
+    groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
+    found += islice(findings.of_dropped_topics(groups), limit)
     found += islice(findings.of_both_ends(routes, groups), limit)
     if checks.failures:
         found.append(Finding("warn", "Not everything could be checked", checks.failures[0]))

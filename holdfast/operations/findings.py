@@ -249,6 +249,14 @@ def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterato
         )
 
 
+def of_dropped_topics(groups: Sequence[GroupInfo]) -> Iterator[Finding]:
+    """Yield the findings about groups that no longer read a topic of a running handler."""
+    for group in (each for each in groups if each.dropped_topics):
+        title = f"Group {group.name} no longer reads {', '.join(group.dropped_topics)}, which a handler names"
+        advice = "Restart the worker, which adds its topics again, or deploy a handler without them."
+        yield Finding("warn", title, advice, ("groups", group.name), command("group describe", group.name))
+
+
 def of_both_ends(routes: Sequence[RouteInfo], groups: Sequence[GroupInfo]) -> Iterator[Finding]:
     """Yield the findings about groups that read a source and the target of one route."""
     for group, route in product(groups, routes):

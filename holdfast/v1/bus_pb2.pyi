@@ -366,7 +366,7 @@ class SubscribeRequest(_message.Message):
     def __init__(self, start: _Optional[_Union[SubscribeStart, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., pause: _Optional[_Union[PauseRequest, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., let_go: _Optional[_Union[LetGo, _Mapping]] = ...) -> None: ...
 
 class SubscribeStart(_message.Message):
-    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects", "unsettled")
+    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects", "unsettled", "must_exist")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     INITIAL_FIELD_NUMBER: _ClassVar[int]
@@ -391,6 +391,7 @@ class SubscribeStart(_message.Message):
     KEY_RUNS_FIELD_NUMBER: _ClassVar[int]
     ANNOUNCES_SUSPECTS_FIELD_NUMBER: _ClassVar[int]
     UNSETTLED_FIELD_NUMBER: _ClassVar[int]
+    MUST_EXIST_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     initial: Position
@@ -415,7 +416,8 @@ class SubscribeStart(_message.Message):
     key_runs: bool
     announces_suspects: bool
     unsettled: int
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ..., unsettled: _Optional[int] = ...) -> None: ...
+    must_exist: bool
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ..., unsettled: _Optional[int] = ..., must_exist: bool = ...) -> None: ...
 
 class ReplayOffer(_message.Message):
     __slots__ = ("name", "id", "rate")
@@ -652,20 +654,22 @@ class Welcome(_message.Message):
     def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ...) -> None: ...
 
 class Assignment(_message.Message):
-    __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms")
+    __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms", "dropped_topics")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     MISSING_TOPICS_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_MS_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_TOPICS_FIELD_NUMBER: _ClassVar[int]
     MAX_LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_TOPICS_FIELD_NUMBER: _ClassVar[int]
     generation: int
     partitions: _containers.RepeatedCompositeFieldContainer[AssignedPartition]
     missing_topics: _containers.RepeatedScalarFieldContainer[str]
     heartbeat_ms: int
     compacted_topics: _containers.RepeatedScalarFieldContainer[str]
     max_lease_ms: int
-    def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ..., max_lease_ms: _Optional[int] = ...) -> None: ...
+    dropped_topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ..., max_lease_ms: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AssignedPartition(_message.Message):
     __slots__ = ("topic", "partition", "start_offset", "slot", "fence", "seek_generation")

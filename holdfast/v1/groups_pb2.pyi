@@ -109,7 +109,7 @@ BOTTLENECK_DELIVERY: Bottleneck
 BOTTLENECK_FAILING: Bottleneck
 
 class Group(_message.Message):
-    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries")
+    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -121,6 +121,8 @@ class Group(_message.Message):
     MISSED_FIELD_NUMBER: _ClassVar[int]
     MISSED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_TOPICS_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     generation: int
@@ -132,7 +134,9 @@ class Group(_message.Message):
     missed: int
     missed_records: MissedRecords
     redeliveries: _containers.RepeatedCompositeFieldContainer[Redeliveries]
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ...) -> None: ...
+    revision: int
+    dropped_topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Redeliveries(_message.Message):
     __slots__ = ("cause", "count", "last_at_us")
@@ -165,18 +169,20 @@ class FilterErrors(_message.Message):
     def __init__(self, count: _Optional[int] = ..., last_error: _Optional[str] = ..., last_error_at_us: _Optional[int] = ...) -> None: ...
 
 class GroupMember(_message.Message):
-    __slots__ = ("id", "name", "fixed", "grace_ms", "joined_at_us")
+    __slots__ = ("id", "name", "fixed", "grace_ms", "joined_at_us", "topics")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     FIXED_FIELD_NUMBER: _ClassVar[int]
     GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     JOINED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     fixed: bool
     grace_ms: int
     joined_at_us: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ..., joined_at_us: _Optional[int] = ...) -> None: ...
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ..., joined_at_us: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GroupPartition(_message.Message):
     __slots__ = ("topic", "partition", "floor", "settled_above", "retrying", "owner", "fence")
@@ -197,14 +203,16 @@ class GroupPartition(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ..., settled_above: _Optional[int] = ..., retrying: _Optional[int] = ..., owner: _Optional[str] = ..., fence: _Optional[int] = ...) -> None: ...
 
 class PutGroupRequest(_message.Message):
-    __slots__ = ("name", "definition", "create_only")
+    __slots__ = ("name", "definition", "create_only", "replaces")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     create_only: bool
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ...) -> None: ...
+    replaces: int
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., replaces: _Optional[int] = ...) -> None: ...
 
 class GetGroupRequest(_message.Message):
     __slots__ = ("name",)

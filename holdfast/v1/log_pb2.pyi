@@ -512,7 +512,7 @@ class GroupFloor(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -533,6 +533,7 @@ class GroupRow(_message.Message):
     DEAD_FIELD_NUMBER: _ClassVar[int]
     MISSED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -546,19 +547,22 @@ class GroupRow(_message.Message):
     dead: int
     missed_records: _groups_pb2.MissedRecords
     redeliveries: _containers.RepeatedCompositeFieldContainer[_groups_pb2.Redeliveries]
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ...) -> None: ...
+    revision: int
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
-    __slots__ = ("group", "definition", "create_only", "implicit")
+    __slots__ = ("group", "definition", "create_only", "implicit", "replaces")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     IMPLICIT_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
     group: str
     definition: _bus_pb2.GroupDefinition
     create_only: bool
     implicit: bool
-    def __init__(self, group: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., implicit: bool = ...) -> None: ...
+    replaces: int
+    def __init__(self, group: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., implicit: bool = ..., replaces: _Optional[int] = ...) -> None: ...
 
 class ReshapeOp(_message.Message):
     __slots__ = ("group", "expected", "join", "leave", "owners", "open", "topics_seen")
@@ -579,16 +583,18 @@ class ReshapeOp(_message.Message):
     def __init__(self, group: _Optional[str] = ..., expected: _Optional[int] = ..., join: _Optional[_Iterable[_Union[MemberRow, _Mapping]]] = ..., leave: _Optional[_Iterable[str]] = ..., owners: _Optional[_Iterable[_Union[OwnerChange, _Mapping]]] = ..., open: _Optional[_Iterable[_Union[FlowStart, _Mapping]]] = ..., topics_seen: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class MemberRow(_message.Message):
-    __slots__ = ("id", "name", "fixed", "grace_ms")
+    __slots__ = ("id", "name", "fixed", "grace_ms", "topics")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     FIXED_FIELD_NUMBER: _ClassVar[int]
     GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     fixed: bool
     grace_ms: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ...) -> None: ...
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class HoldOp(_message.Message):
     __slots__ = ("group", "member", "lease")

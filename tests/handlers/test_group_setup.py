@@ -109,7 +109,7 @@ async def test_a_waiting_handler_joins_again_only_when_the_cause_is_gone(bus, mo
             await bus.create_topic("new")
             await bus.put_group("g", GroupDefinition(topics="a", ordering="key", where="json.n > 1"))
 
-    paused = SimpleNamespace(sleep=sleep, get_running_loop=asyncio.get_running_loop)
+    paused = SimpleNamespace(sleep=sleep, get_running_loop=asyncio.get_running_loop, Lock=asyncio.Lock)
     monkeypatch.setattr("holdfast.client.handlers.group_setup.asyncio", paused)
     refused = handler("a", where="json.n > 1") if cause == "filter" else handler(["a", "new"])
     setup = GroupSetup(refused, lambda _: asyncio.sleep(0), alone=False)

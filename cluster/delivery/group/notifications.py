@@ -95,6 +95,7 @@ class Notifications:
         if not state.owned:
             for assigned, partition in zip(told.partitions, mine, strict=True):
                 assigned.seek_generation = partition.flow.fence
+        told.dropped_topics.extend(state.definition.lacks(session.hello.sources))
         told.compacted_topics.extend(filter(session.hello.reads, state.compacted_topics))
         return bus_pb2.SubscribeResponse(assignment=told)
 

@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.membership.members import Members
 from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition, Ordering
+from holdfast.common.feature_levels import STORED_TOPICS
 from holdfast.errors import HoldfastError
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
@@ -59,7 +60,7 @@ class GroupState:
         self.broken: HoldfastError | None = None
         self.gathering = False
         self.partitions = GroupPartitions()
-        self.members = Members(context.settings.rejoin)
+        self.members = Members(context.settings.rejoin, lambda: context.level() >= STORED_TOPICS.level)
         self.rebalance = Rebalance(name, self.members, context.settings.handover, self.read_by)
         self.rebalance_due = False
         self.outdated = ""

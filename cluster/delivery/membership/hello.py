@@ -60,6 +60,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         by_calls: the member represents callers of ``Receive``. These settle a delivery as a whole, and have
             no stream whose end would show that they died.
         caller: the identity that joins, for the audit record if it defines the group.
+        must_exist: the member defines a missing group itself, so its join must not.
         takes_replays: the member is told of the group's named replays.
     """
 
@@ -87,6 +88,12 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     by_calls: bool = False
     caller: object = None
     takes_replays: bool = False
+    must_exist: bool = False
+
+    @property
+    def sources(self) -> tuple[str, ...]:
+        """Return the topics and patterns to which the member is restricted, if any."""
+        return () if self.own_topics is None else (*self.own_topics.topics, *self.own_topics.patterns)
 
     def reads(self, topic: str) -> bool:
         """Tell whether the member takes records of one of its group's topics."""
@@ -164,6 +171,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         holding=_holding(start),
         lets_go=start.lets_go,
         welcomed=start.welcomed,
+        must_exist=start.must_exist and not start.welcomed,
         plain=start.plain and definition is None,
         takes_replays=start.takes_replays or start.HasField("replay"),
     )

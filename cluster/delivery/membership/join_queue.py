@@ -161,7 +161,7 @@ def _wanted(
             raise error
     if replay := replay_of(hello.group):
         raise unknown_replay(replay.name)
-    if asked is None:
+    if asked is None or (has is None and hello.must_exist):
         raise UnknownGroupError(
             f"no group {hello.group!r}: define it, or name the topics it is to read",
             metadata={"group": hello.group},

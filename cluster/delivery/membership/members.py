@@ -9,7 +9,7 @@ sessions.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -42,6 +42,7 @@ class Seat:
     over: bool = False
     inherited: bool = False
     leased_until: float = 0.0
+    topics: tuple[str, ...] = ()
 
 
 class Members:
@@ -49,9 +50,11 @@ class Members:
 
     Args:
         rejoin: how long a stream's leases are kept after its end, in seconds.
+        stores_topics: tells whether the feature level lets a member's row name its topics.
     """
 
-    def __init__(self, rejoin: float) -> None:
+    def __init__(self, rejoin: float, stores_topics: Callable[[], bool] = lambda: True) -> None:
+        self._stores_topics = stores_topics
         self.sessions: dict[str, Session] = {}  # Each member's newest stream is kept, by member id.
         self.seats: dict[str, Seat] = {}
         self._rejoin = rejoin
@@ -70,6 +73,7 @@ class Members:
         for member, row in rows:
             seat = before.get(member) or Seat(member, row.name, row.fixed, row.grace_ms, away_since=since)
             seat.name, seat.fixed, seat.grace_ms = row.name, row.fixed, row.grace_ms
+            seat.topics = row.topics
             seat.inherited |= inherited
             self._seat(seat)
         gone = (seat for member, seat in before.items() if member not in self.seats)
@@ -175,6 +179,7 @@ class Members:
             name=hello.name,
             fixed=fixed,
             grace_ms=max(hello.grace_ms or 0, hello.seat_ms, rejoin_ms) if hello.protocol else 0,
+            topics=hello.sources if self._stores_topics() else (),
         )
 
     def wanted(self) -> tuple[list[log_pb2.MemberRow], list[str]]:
@@ -184,7 +189,8 @@ class Members:
             if session.ended is not None:
                 continue
             seat, row = self.seats.get(member), self.row_of(session)
-            if seat is None or (seat.name, seat.fixed, seat.grace_ms) != (row.name, row.fixed, row.grace_ms):
+            stored = seat and (seat.name, seat.fixed, seat.grace_ms, seat.topics)
+            if stored != (row.name, row.fixed, row.grace_ms, tuple(row.topics)):
                 joins.append(row)
         leaves = [member for member, seat in self._away.items() if seat.over]
         return joins, leaves
@@ -204,6 +210,7 @@ class Members:
         for row in joins:
             seat = self.seats.get(row.id) or Seat(row.id, row.name, row.fixed, row.grace_ms, away_since=now)
             seat.name, seat.fixed, seat.grace_ms = row.name, row.fixed, row.grace_ms
+            seat.topics = tuple(row.topics)
             self._seat(seat)
         return lost
 

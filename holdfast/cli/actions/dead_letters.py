@@ -7,6 +7,7 @@ from contextlib import aclosing
 
 import holdfast
 from holdfast import DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
+from holdfast.cli.actions.unknown_group import note_unknown_group
 from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
@@ -27,6 +28,7 @@ async def print_letters(
     as_json: bool,
 ) -> None:
     """Print the dead letters as they arrive."""
+    await note_unknown_group(bus, chosen.group)
     count = 0
     table = _LetterTable(values=values)
     try:
@@ -46,6 +48,7 @@ async def print_letters(
 
 async def count_letters(bus: holdfast.Client, topic: str, chosen: DeadLetterFilter, limit: int | None) -> int:
     """How many dead letters a discard would take."""
+    await note_unknown_group(bus, chosen.group)
     return (await bus.discard_dead_letters(topic, chosen, limit=limit, dry_run=True)).matched
 
 
@@ -62,6 +65,7 @@ async def run_redrive(
     as_json: bool,
 ) -> bool:
     """Redrive and say what became of it; False when some were refused and none went."""
+    await note_unknown_group(bus, chosen.group)
     show = None if as_json or dry_run else _Counter("redriven")
     result = await bus.redrive_dead_letters(
         topic,
@@ -99,6 +103,7 @@ async def run_discard(
     as_json: bool,
 ) -> None:
     """Discard and say what became of it."""
+    await note_unknown_group(bus, chosen.group)
     show = None if as_json or dry_run else _Counter("discarded")
     result = await bus.discard_dead_letters(
         topic,

@@ -142,8 +142,12 @@ def update(
         )
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import show
+    from holdfast.common.redefining import retry_if_redefined
 
-    show(with_client(endpoints, lambda bus: _update(bus, name, changes, timeout)), as_json)
+    async def update(bus: Any) -> Any:
+        return await retry_if_redefined(lambda: _update(bus, name, changes, timeout))
+
+    show(with_client(endpoints, update), as_json)
 
 
 @app.command("delete")
@@ -193,7 +197,7 @@ async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) 
             f"group {name!r} was never defined; define it: holdfast group create {name} --topic TOPIC"
         )
     old, new = group.definition, with_changes(group.definition, changes)
-    updated = await bus.put_group(name, new, timeout=timeout)
+    updated = await bus.put_group(name, new, replaces=group.revision, timeout=timeout)
     dropped = sorted({*old.topics, *old.patterns} - {*new.topics, *new.patterns})
     if dropped:
         note(f"{name} no longer reads {', '.join(dropped)}: --topic and --pattern replace the whole list")

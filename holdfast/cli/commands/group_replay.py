@@ -147,10 +147,15 @@ def list_replays(
     as_json: Json = False,
 ) -> None:
     """List the replays, including finished ones."""
+    from holdfast.cli.actions.unknown_group import note_unknown_group
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.replays import print_replays
 
-    print_replays(with_client(endpoints, lambda bus: bus.replays(group, timeout=timeout)), as_json)
+    async def read(bus: holdfast.Client) -> list[holdfast.ReplayInfo]:
+        await note_unknown_group(bus, group)
+        return await bus.replays(group, timeout=timeout)
+
+    print_replays(with_client(endpoints, read), as_json)
 
 
 @app.command("pause")

@@ -40,11 +40,11 @@ def create(
     settings = {"partitions": PARTITIONS.default} | parse_options(TOPIC_SETTINGS.values(), given)
     from holdfast.cli.framework.session import with_client
 
-    topic = with_client(
-        endpoints,
-        lambda bus: bus.create_topic(name, if_not_exists=if_not_exists, timeout=timeout, **settings),
-    )
-    _show(topic, as_json)
+    async def make(bus: Any) -> Any:
+        await _note_unknown_groups(bus, settings)
+        return await bus.create_topic(name, if_not_exists=if_not_exists, timeout=timeout, **settings)
+
+    _show(with_client(endpoints, make), as_json)
 
 
 @app.command("list")
@@ -173,7 +173,15 @@ def _some(groups: list[str]) -> str:
     return f"{'group' if len(groups) == 1 else 'groups'} {', '.join(groups[:5])}{more}"
 
 
+async def _note_unknown_groups(bus: Any, settings: dict[str, Any]) -> None:
+    from holdfast.cli.actions.unknown_group import note_unknown_group
+
+    for limit in settings.get("backlog") or ():
+        await note_unknown_group(bus, limit.group)
+
+
 async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) -> Any:
+    await _note_unknown_groups(bus, changes)
     before = await bus.topic(name, timeout=timeout)
     topic = await bus.change_topic(name, timeout=timeout, **changes)
     dropped = sorted({limit.group for limit in before.backlog} - {limit.group for limit in topic.backlog})

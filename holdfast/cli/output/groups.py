@@ -48,6 +48,7 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
                 "static": member.static,
                 "grace_ms": round(member.grace * 1000),
                 "joined_at": _time(member.joined_at),
+                **({"topics": list(member.topics)} if member.topics else {}),
             }
             for member in group.members
         ]
@@ -84,6 +85,9 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
         say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
     if group.missed:
         say(f"the group has {group.missed_in_words}")
+    for member in group.members if group.dropped_topics else ():
+        if dropped := [name for name in member.topics if name in group.dropped_topics]:
+            say(f"member {member.id} names {', '.join(dropped)}, which the group no longer reads")
     if group.redeliveries:
         print_table(
             ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],

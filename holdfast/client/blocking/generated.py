@@ -821,19 +821,29 @@ class BlockingCalls:
         )
 
     def put_group(
-        self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None
+        self,
+        name: str,
+        definition: GroupDefinition,
+        *,
+        replaces: int | None = None,
+        timeout: Duration | None = None,
     ) -> GroupInfo:
         """Create a group or replace its definition, even while it has members.
 
         Fields that are None are reset to their defaults, except ``where`` and ``exclude``, which only an
         empty value clears. The group keeps its position.
 
+        Args:
+            replaces: the ``revision`` of the group that you have read, or 0 if there was no group. The call
+                then cannot undo a change that was made since. Below feature level 7 it is ignored.
+
         Raises:
-            GroupConflictError: the group exists with another ``semantics`` or ``ordering``.
+            GroupConflictError: the group exists with another ``semantics`` or ``ordering``; or it has another
+                revision, in which case ``metadata["field"]`` is "replaces".
             InvalidArgumentError: a field is invalid.
             UnknownTopicError: a topic does not exist.
         """
-        return self._inner.run(self._client.put_group(name, definition, timeout=timeout))
+        return self._inner.run(self._client.put_group(name, definition, replaces=replaces, timeout=timeout))
 
     def quotas(self, *, timeout: Duration | None = None) -> list[Quota]:
         """List all quotas, by identity and topic."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Iterable
+from typing import Any
 
 from typing_extensions import deprecated
 
@@ -82,19 +83,29 @@ class GroupCalls(Calls):
         return await self._put_group(name, definition, create_only=True, timeout=timeout)
 
     async def put_group(
-        self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None
+        self,
+        name: str,
+        definition: GroupDefinition,
+        *,
+        replaces: int | None = None,
+        timeout: Duration | None = None,
     ) -> GroupInfo:
         """Create a group or replace its definition, even while it has members.
 
         Fields that are None are reset to their defaults, except ``where`` and ``exclude``, which only an
         empty value clears. The group keeps its position.
 
+        Args:
+            replaces: the ``revision`` of the group that you have read, or 0 if there was no group. The call
+                then cannot undo a change that was made since. Below feature level 7 it is ignored.
+
         Raises:
-            GroupConflictError: the group exists with another ``semantics`` or ``ordering``.
+            GroupConflictError: the group exists with another ``semantics`` or ``ordering``; or it has another
+                revision, in which case ``metadata["field"]`` is "replaces".
             InvalidArgumentError: a field is invalid.
             UnknownTopicError: a topic does not exist.
         """
-        return await self._put_group(name, definition, create_only=False, timeout=timeout)
+        return await self._put_group(name, definition, replaces=replaces, timeout=timeout)
 
     async def group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
         """Return a group's definition, its members and its position in each partition.
@@ -318,10 +329,10 @@ class GroupCalls(Calls):
         return await self.restore_parked(group, places, discard=discard, replay=replay, timeout=timeout)
 
     async def _put_group(
-        self, name: str, definition: GroupDefinition, *, create_only: bool, timeout: Duration | None
+        self, name: str, definition: GroupDefinition, *, timeout: Duration | None, **conditions: Any
     ) -> GroupInfo:
         request = groups_pb2.PutGroupRequest(
-            name=name, definition=to_definition(definition, self._effects.wall_us()), create_only=create_only
+            name=name, definition=to_definition(definition, self._effects.wall_us()), **conditions
         )
         await check_filter_level(self._connected, request.definition, timeout)
         return from_group(await self._connected.call(PUT_GROUP, request, timeout))

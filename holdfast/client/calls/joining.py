@@ -133,6 +133,7 @@ class MemberCalls(Calls):
         calls: int = 0,
         key_runs: bool = False,
         announces_suspects: bool = False,
+        must_exist: bool = False,
     ) -> bus_pb2.SubscribeStart:
         """Build the first message of a member."""
         return bus_pb2.SubscribeStart(
@@ -152,6 +153,7 @@ class MemberCalls(Calls):
             calls=calls,
             key_runs=key_runs,
             announces_suspects=announces_suspects,
+            must_exist=must_exist,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )
 

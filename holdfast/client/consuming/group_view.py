@@ -26,6 +26,7 @@ class GroupView:
     ack_interval: float = 0.0
     compacted_topics: frozenset[str] = frozenset()
     missing_topics: frozenset[str] = frozenset()
+    dropped_topics: frozenset[str] = frozenset()
     #: Where delivery of each partition began.
     starts: dict[Place, int] = field(default_factory=dict)
     committed: dict[Place, int] = field(default_factory=dict)

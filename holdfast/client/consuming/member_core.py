@@ -416,6 +416,11 @@ class MemberCore:
             logger.warning("group %s: topic %r does not exist; waiting for it", self.hello.group, topic)
             self.decisions.append(events.TopicMissing(topic))
         view.missing_topics = missing
+        dropped = frozenset(assignment.dropped_topics)
+        for topic in sorted(dropped - view.dropped_topics):
+            text = "group %s: somebody removed %r from the group; a restart of this worker adds it again"
+            logger.warning(text, self.hello.group, topic)
+        view.dropped_topics = dropped
         view.starts = {(part.topic, part.partition): part.start_offset for part in parts}
         fences = {(part.topic, part.partition): part.fence for part in parts}
         assigned = events.Assigned(assignment.generation, view.starts, fences)

@@ -6,6 +6,7 @@ Old and new workers run side by side during a deploy, so topics and patterns are
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from holdfast.client.model.groups import from_definition
@@ -44,6 +45,24 @@ def unsafe_change(group: str, has: GroupDefinition, wanted: GroupDefinition) -> 
             f"To do so: holdfast group update {group} --where {shlex.quote(wanted.where or 'none')}"
         )
     return None
+
+
+def can_share(one: GroupDefinition, other: GroupDefinition) -> bool:
+    """Tell whether two handlers agree in the options that no worker may change."""
+    return all(getattr(one, name) == getattr(other, name) for name in ("semantics", "ordering", "where"))
+
+
+def combined(definitions: Sequence[GroupDefinition]) -> GroupDefinition:
+    """Return one definition with the topics of all handlers. The first one that sets an option decides it."""
+    whole, each = GroupDefinition(), [from_definition(it) for it in definitions]
+    for definition in reversed(definitions):
+        whole.MergeFrom(definition)
+    whole.topics[:], whole.patterns[:] = sorted({*whole.topics}), sorted({*whole.patterns})
+    if excluded := sorted({*whole.exclude.patterns}):
+        whole.exclude.patterns[:] = [name for name in excluded if not any(it.reads(name) for it in each)]
+    if 0 < whole.retry.max_ms < whole.retry.initial_ms:
+        whole.retry.initial_ms = whole.retry.max_ms
+    return whole
 
 
 def updated(has: GroupDefinition, wanted: GroupDefinition) -> GroupDefinition:

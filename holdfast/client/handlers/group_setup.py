@@ -1,16 +1,18 @@
-"""Gets a refused handler into its group: waits for missing topics, and applies changed options."""
+"""Gets a refused handler into its group: waits for topics, and defines the group for the whole worker."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import shlex
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
 from holdfast.client.handlers.group_changes import (
     Difference,
+    can_share,
+    combined,
     differences,
     unsafe_change,
     update_command,
@@ -25,14 +27,17 @@ from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_GROUP, GET_TOPIC, PUT_GROUP
 from holdfast.client.transport.feature_level import level_of
 from holdfast.common.feature_levels import MEMBER_TOPICS
+from holdfast.common.redefining import retry_if_redefined
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions import Condition
 from holdfast.errors import (
     FailedPreconditionError,
     GroupConflictError,
     HoldfastError,
+    InvalidArgumentError,
     PermissionDeniedError,
     UnauthenticatedError,
+    UnknownGroupError,
     UnknownTopicError,
 )
 from holdfast.v1 import groups_pb2, topics_pb2
@@ -70,6 +75,9 @@ class GroupSetup:
             operator, because its failure would stop the other groups too.
         now_us: the time from which a relative ``start`` counts.
         routes: lists the cluster's routes.
+        peers: the worker's handlers of this group. The first that is refused defines the group for all.
+        lock: is shared with the peers, so that they do not repeat each other's calls.
+        on_created: awaited after a call has created the group, and before any handler joins.
     """
 
     def __init__(
@@ -81,7 +89,15 @@ class GroupSetup:
         alone: bool = True,
         now_us: int | None = None,
         routes: Routes | None = None,
+        peers: Sequence[Options] = (),
+        lock: asyncio.Lock | None = None,
+        on_created: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0),
     ) -> None:
+        self._on_created = on_created
+        #: The worker cannot create the group by a call, so the next join has to.
+        self.creates_by_joining = False
+        self._peers, self._now_us = peers, now_us
+        self._lock = lock or asyncio.Lock()
         self._routes = routes
         self._pause = pause
         self._alone = alone
@@ -99,17 +115,19 @@ class GroupSetup:
             GroupConflictError: this worker must not make the change; the message names the command to run.
             HoldfastError: the brokers refused the change, or did not answer.
         """
-        if not isinstance(error, GroupConflictError | UnknownTopicError) or self._updates >= _MAX_UPDATES:
+        is_curable = isinstance(error, GroupConflictError | UnknownGroupError | UnknownTopicError)
+        if not is_curable or self._updates >= _MAX_UPDATES:
             return None
         await self._make_dead_letter_topic(self._handler.options)
-        if isinstance(error, GroupConflictError) and (why := await self._wrong_end(connection)):
+        if isinstance(error, GroupConflictError) and (why := await self._wrong_end(connection, self._wanted)):
             if self._is_due("the repartitioning"):
                 logger.error("group %s: handler %s waits: %s", self._group, self._handler.name, why)
             await self._pause(partial(self._is_at_wrong_end, connection))
             return self._wanted
-        if isinstance(error, GroupConflictError):
+        if not isinstance(error, UnknownTopicError):
             try:
-                await self._update(connection)
+                async with self._lock:
+                    await retry_if_redefined(partial(self._define, connection))
             except UnknownTopicError as missing:
                 error = missing
             except GroupConflictError as conflict:
@@ -121,7 +139,7 @@ class GroupSetup:
                 return self._wanted
             else:
                 self._updates += 1
-                return self._essentials()
+                return self._wanted if self.creates_by_joining else self._essentials()
         await self._wait_for(connection, error.metadata.get("topic", ""))
         return self._wanted
 
@@ -147,11 +165,11 @@ class GroupSetup:
             return False  # The next join creates a deleted group again, or reports the error.
         return group.definition.where != self._wanted.where
 
-    async def _wrong_end(self, connection: Connection) -> str:
+    async def _wrong_end(self, connection: Connection, wanted: GroupDefinition) -> str:
         """Return why the handler must wait, if its group reads the other topic of a repartitioning."""
         request = groups_pb2.GetGroupRequest(name=self._group)
         has = (await connection.call(GET_GROUP, request)).definition
-        before, after = from_definition(has), from_definition(updated(has, self._wanted))
+        before, after = from_definition(has), from_definition(updated(has, wanted))
         for route in await routes_around(after, self._routes):
             if not is_repartitioning(route.name) or not route.topics:
                 continue
@@ -167,7 +185,7 @@ class GroupSetup:
 
     async def _is_at_wrong_end(self, connection: Connection) -> bool:
         try:
-            return bool(await self._wrong_end(connection))
+            return bool(await self._wrong_end(connection, self._wanted))
         except HoldfastError:
             return False  # The next join reports the error.
 
@@ -186,12 +204,48 @@ class GroupSetup:
             if (metrics := client_metrics()) is not None:
                 metrics.waited_for_topic(topic, self._group)
 
-    async def _update(self, connection: Connection) -> None:
-        group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+    async def _define(self, connection: Connection) -> None:
+        try:
+            group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+        except UnknownGroupError:
+            group = groups_pb2.Group()
+        whole = await self._with_peers(connection, group.definition)
+        if group.HasField("definition"):
+            await self._update(connection, group, whole)
+        else:
+            await self._create(connection, whole)
+
+    async def _with_peers(self, connection: Connection, has: GroupDefinition) -> GroupDefinition:
+        """Return the definition for this handler and its peers, except those that have to wait or fail."""
+        ready, known = [], {*has.topics, has.dead_letter_topic, ""}
+        for options in self._peers:
+            wanted = options.definition(self._now_us)
+            if not can_share(wanted, self._wanted):
+                continue
+            if new := sorted({*wanted.topics, wanted.dead_letter_topic} - known):
+                await self._make_dead_letter_topic(options)
+            if any([await _is_missing(connection, topic) for topic in new]):
+                continue
+            # The peer's own join reports that it reads the wrong end of a repartitioning.
+            if not (new and has.ByteSize() and await self._wrong_end(connection, wanted)):
+                ready.append(wanted)
+        return combined([*ready, self._wanted])
+
+    async def _create(self, connection: Connection, whole: GroupDefinition) -> None:
+        request = groups_pb2.PutGroupRequest(name=self._group, definition=whole, create_only=True, replaces=0)
+        try:
+            await connection.call(PUT_GROUP, request)
+        except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
+            # A join needs no `manage` grant, and asks less of a dead-letter topic. It reports what is left.
+            self.creates_by_joining = True
+        else:
+            await self._on_created()
+
+    async def _update(self, connection: Connection, group: groups_pb2.Group, whole: GroupDefinition) -> None:
         has = group.definition
         if unsafe := unsafe_change(self._group, has, self._wanted):
             raise self._conflict(*unsafe)
-        new = updated(has, self._wanted)
+        new = updated(has, whole)
         changes = differences(has, new)
         if not changes:
             return
@@ -205,8 +259,9 @@ class GroupSetup:
             raise self._conflict(sources[0], f"{why}: {command}")
         new.ClearField("where")
         described = ", ".join(map(str, changes))
+        request = groups_pb2.PutGroupRequest(name=self._group, definition=new, replaces=group.revision)
         try:
-            await connection.call(PUT_GROUP, groups_pb2.PutGroupRequest(name=self._group, definition=new))
+            await connection.call(PUT_GROUP, request)
         except (PermissionDeniedError, UnauthenticatedError) as denied:
             why = f"this worker lacks a grant ({denied}). An administrator can run: {command}"
             if sources:
@@ -256,9 +311,11 @@ async def routes_around(definition: Definition, routes: Routes | None) -> list[R
         return []  # The cluster has no routes yet, or shows none to this worker.
 
 
-def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:
-    """Yield warnings if the group reads topics that the handler does not, or excludes additional ones."""
-    own, group = handler.options.definition(), handler.options.group
+def other_topics(
+    handler: Handler[Any, Any], has: GroupDefinition, peers: Sequence[Options] = ()
+) -> Iterator[str]:
+    """Yield warnings if the group reads topics that the worker does not, or excludes additional ones."""
+    own, group = combined([each.definition() for each in (handler.options, *peers)]), handler.options.group
     more = sorted({*has.topics, *has.patterns} - {*own.topics, *own.patterns})
     more += sorted({*own.exclude.patterns} - {*has.exclude.patterns})
     left_out = sorted({*has.exclude.patterns} - {*own.exclude.patterns, has.dead_letter_topic})
@@ -277,6 +334,15 @@ def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[s
             f"the group leaves out {', '.join(left_out)}, which handler {handler.name} does not exclude. "
             f"To read those records: {shlex.join(words)}"
         )
+
+
+def overruled_options(handler: Handler[Any, Any], peers: Sequence[Options]) -> Iterator[str]:
+    """Yield a warning for each option of the group that an earlier handler of the worker sets otherwise."""
+    own = handler.options.definition(0)
+    whole = combined([*(each.definition(0) for each in peers), own])
+    for option, first, mine in differences(whole, combined([own, whole])):
+        if option != "exclude":
+            yield f"handler {handler.name} runs with an earlier handler's {option}={first!r}, not {mine!r}"
 
 
 def filter_warnings(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:

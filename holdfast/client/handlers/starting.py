@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
+from weakref import WeakValueDictionary
 
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.event_log import EventLog
@@ -17,6 +18,7 @@ from holdfast.client.handlers.group_setup import (
     Routes,
     filter_warnings,
     other_topics,
+    overruled_options,
     poll_pause,
     routes_around,
 )
@@ -36,6 +38,7 @@ from holdfast.client.model.events import (
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.transaction import Transaction
+from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
 from holdfast.errors import (
     FailedPreconditionError,
@@ -45,6 +48,7 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnknownTopicError,
 )
+from holdfast.text.sizes import counted
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
@@ -58,13 +62,14 @@ class Starter:
     """Makes the member and the runner of a handler.
 
     Attributes:
-        topic, create_topic, transaction: the client's methods of these names.
+        topic, create_topic, transaction, lag: the client's methods of these names.
         join: makes a member of a handler's group.
         wall_us: reads the client's clock.
         links: see ``Spans``.
         make_runner: takes the arguments of ``Runner``.
         pause, routes: see ``GroupSetup``.
         process: returns the process of a new runner.
+        locks: the lock of each group's ``GroupSetup``.
     """
 
     topic: Callable[[str], Awaitable[TopicInfo]]
@@ -78,6 +83,8 @@ class Starter:
     scope: Scope = field(default_factory=Scope)
     process: Callable[[], Process] = Process
     routes: Routes | None = None
+    lag: Callable[..., Awaitable[Sequence[Any]]] | None = None
+    locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
 
     def start(
         self,
@@ -87,7 +94,7 @@ class Starter:
         replay: ReplayOffered | None = None,
         live: Runner | None = None,
         *,
-        beside: Iterable[Handler[Any, Any]] = (),
+        beside: Sequence[Handler[Any, Any]] = (),
     ) -> Runner:
         """Join a handler's group, or a replay of the group beside its ``live`` runner.
 
@@ -96,15 +103,24 @@ class Starter:
         """
         options, now_us = handler.options, self.wall_us()
         event_log = EventLog(options.group, asyncio.get_running_loop().time)
+        peers = [other.options for other in beside if other.options.group == options.group]
 
         def heard(event: SubscriptionEvent) -> None:
             event_log.hear(event)
             if isinstance(event, Welcomed) and replay is None and connection.definition is not None:
                 has = connection.definition
-                for note in (*other_topics(handler, has), *filter_warnings(handler, has)):
+                for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):
                     event_log.warn_once(note)
                 runner.in_background(self._warn_of_routes(has, event_log))
+                if setup.creates_by_joining:
+                    setup.creates_by_joining = False
+                    runner.in_background(self._log_creation(options.group))
             _pass_on(event, runner)
+
+        async def recover(brokers: Connection, error: HoldfastError) -> bus_pb2.GroupDefinition | None:
+            wanted = await setup.recover(brokers, error)
+            connection.link.core.hello.must_exist = not setup.creates_by_joining
+            return wanted
 
         def join_replay(offer: ReplayOffered) -> Runner:
             return self.start(handler.for_replays or handler, connection.member_id, None, offer, runner)
@@ -127,20 +143,25 @@ class Starter:
             own_topics=True,
             key_runs=True,
             announces_suspects=True,
+            must_exist=True,
             on_event=heard,
         )
         if replay is None:
             logger.info("group %s: starting %s on %s", options.group, handler.name, ", ".join(options.topics))
-            alone = all(other.options.group == options.group for other in beside)
+            for note in overruled_options(handler, peers):
+                event_log.warn_once(note)
             setup = GroupSetup(
                 handler,
                 self.make_dead_letter_topic,
                 self.pause,
-                alone=alone,
+                alone=len(peers) == len(beside),
                 now_us=now_us,
                 routes=self.routes,
+                peers=peers,
+                lock=self.locks.setdefault(options.group, asyncio.Lock()),
+                on_created=lambda: self._log_creation(options.group),
             )
-            connection.on_refusal = setup.recover
+            connection.on_refusal = recover
         runner = self.make_runner(
             handler,
             connection,
@@ -152,6 +173,15 @@ class Starter:
             process=self.process(),
         )
         return runner
+
+    async def _log_creation(self, group: str) -> None:
+        """Log a new group with the records that it begins with, because its name may be misspelt."""
+        old, level = "an unknown number of old records", logging.WARNING
+        if self.lag is not None:
+            with suppress(HoldfastError):
+                count = sum(each.records for each in await self.lag(group, linearizable=True))
+                old, level = counted(count, "old record"), logging.WARNING if count else logging.INFO
+        logger.log(level, "group %s did not exist; this worker created it, with %s to handle", group, old)
 
     async def _warn_of_routes(self, has: bus_pb2.GroupDefinition, event_log: EventLog) -> None:
         definition = from_definition(has)

@@ -144,13 +144,18 @@ class GroupDefinition:
 
 @dataclass(frozen=True, slots=True)
 class GroupMember:
-    """Describes a member. The group keeps its partitions for ``grace`` seconds after it is gone."""
+    """Describes a member. The group keeps its partitions for ``grace`` seconds after it is gone.
+
+    Attributes:
+        topics: the topics and patterns that a handler names. If it is empty, the member may read any.
+    """
 
     id: str
     name: str
     static: bool
     grace: float
     joined_at: datetime
+    topics: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +196,8 @@ class GroupInfo:
         redeliveries: how many records the group has had to deliver again, by
             cause: failure, death, silence, max_lease, reconnection, leader_change, handover or seek.
         last_redelivery_at: for each of these causes, when it last occurred.
+        revision: grows with every change of the definition; see ``put_group``.
+        dropped_topics: the topics and patterns that a handler among the members names, but the group lacks.
     """
 
     name: str
@@ -208,6 +215,8 @@ class GroupInfo:
     last_missed_at: datetime | None = None
     redeliveries: Mapping[str, int] = field(default_factory=dict, hash=False)
     last_redelivery_at: Mapping[str, datetime] = field(default_factory=dict, hash=False)
+    revision: int = 0
+    dropped_topics: tuple[str, ...] = ()
 
     @property
     def missed_in_words(self) -> str:
@@ -435,11 +444,11 @@ def from_group(group: groups_pb2.Group) -> GroupInfo:
         last_missed_at=moment(missed.last_at_us) if missed.count else None,
         redeliveries={each.cause: each.count for each in group.redeliveries},
         last_redelivery_at={each.cause: moment(each.last_at_us) for each in group.redeliveries},
+        revision=group.revision,
+        dropped_topics=tuple(group.dropped_topics),
         members=tuple(
-            [
-                GroupMember(each.id, each.name, each.fixed, each.grace_ms / 1000, moment(each.joined_at_us))
-                for each in group.members
-            ]
+            GroupMember(it.id, it.name, it.fixed, it.grace_ms / 1000, moment(it.joined_at_us), (*it.topics,))
+            for it in group.members
         ),
         partitions=tuple(
             [

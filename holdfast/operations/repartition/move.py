@@ -243,4 +243,4 @@ async def _switch(bus: Client, group: GroupInfo, old: str, new: str) -> None:
     after = replace(before, topics=sorted({*before.topics, new} - {old}))
     if after.reads(old):
         after = replace(after, exclude=[*(before.exclude or ()), old])
-    await bus.put_group(group.name, after)
+    await bus.put_group(group.name, after, replaces=now.revision)

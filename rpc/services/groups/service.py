@@ -18,7 +18,14 @@ from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
 from holdfast.cluster.state.group_ops import check_dead_letter_topic
-from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
+from holdfast.cluster.state.group_view import (
+    definition_of,
+    dropped_topics,
+    group_message,
+    stored,
+    unknown_group,
+)
+from holdfast.common.feature_levels import REVISIONS
 from holdfast.errors import FailedPreconditionError, UnknownPartitionError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.consuming import to_define
@@ -94,6 +101,8 @@ class GroupsService(Service):
             if request.definition.HasField(field):
                 setattr(op.put_group.definition, field, getattr(request.definition, field))
         op.put_group.create_only = request.create_only
+        if request.HasField("replaces") and self._node.level.present >= REVISIONS.level:
+            op.put_group.replaces = request.replaces
         result, _ = await self._node.submit(op, timeout, event)
         return result.group
 
@@ -130,6 +139,7 @@ class GroupsService(Service):
                 if not self._policy.may(Need(None, "group", name)):
                     continue
                 answer.groups.append(group_message(reader, name, members=False, partitions=False))
+                answer.groups[-1].dropped_topics.extend(dropped_topics(reader, answer.groups[-1]))
         if len(names) > limit:
             answer.next = names[limit - 1]
         return answer

@@ -1,0 +1,24 @@
+"""Repeats the change of a group's definition if another writer was quicker."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from holdfast.errors import GroupConflictError
+
+_T = TypeVar("_T")
+
+#: Each lost race means that another writer has succeeded, so this many writers can run at once.
+_MAX_WRITERS = 100
+
+
+async def retry_if_redefined(change: Callable[[], Awaitable[_T]]) -> _T:
+    """Call a function that reads a definition and writes it with ``replaces``, until no race is lost."""
+    for _ in range(_MAX_WRITERS - 1):
+        try:
+            return await change()
+        except GroupConflictError as error:
+            if error.metadata.get("field") != "replaces":
+                raise
+    return await change()
