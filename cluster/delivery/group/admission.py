@@ -132,6 +132,7 @@ class Admission:
         with state.context.read() as reader:
             missed = self._progress.warn_of_missed(reader)
         session.welcomed = session.assignment_due = True
+        self._sending.spreading.note_places(session)
         session.tell(welcome=messages.welcome(session, state.definition, kept))
         # This warning arose when the start offsets were chosen, before any member could be sent it.
         if state.notice is not None and state.notice.reason == "START_REMOVED":

@@ -175,6 +175,7 @@ class LiveGroup:
     def hear(self, session: Session, now: float) -> None:
         """Renew a member's leases; every message counts as a heartbeat."""
         session.renewed = now
+        self.sending.spreading.note_places(session)
         if session.silent:
             session.silent = False
             self.state.keep(session, keeps=session.hello.lets_go)
@@ -245,8 +246,10 @@ class LiveGroup:
             InvalidArgumentError: the message is malformed.
         """
         self.hear(session, now)
+        held = session.holder.in_flight
         try:
             self.acks.take(session, message, now)
+            self.sending.spreading.note_settle(session, held, now, has_nacks=bool(message.nacks))
         finally:
             self.proposing.propose_due(now)
 

@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.group.spreading import Spreading
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.turns import Turns
 from holdfast.cluster.delivery.group.workload import Workload, workload_of
@@ -34,6 +35,7 @@ class Sending:
     Attributes:
         aside: the member that takes suspects, one at a time; the scheduler sets it.
         skipping: settles the records that are not to be sent.
+        spreading: limits a handler's prefetch while another handler has a free place.
         turns: which streams are woken for records that any member may have.
     """
 
@@ -46,6 +48,7 @@ class Sending:
         self._progress = progress
         self._notifications = notifications
         self.turns = Turns(state)
+        self.spreading = Spreading()
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
         #: Streams that take no turns, and are woken for all new records.
@@ -67,6 +70,7 @@ class Sending:
         session.holder.gone = True
         self._by_holder.pop(session.holder, None)
         self._always.pop(session, None)
+        self.spreading.remove(session)
         self.turns.stop_waiting(session)
         self.turns.pass_on(session)
         for fetched in self._settled.pop(session, ()):
@@ -135,6 +139,9 @@ class Sending:
             return owed
         replay = self._state.replay
         allowed = None if replay is None else replay.allowance(now)
+        # At-most-once records have no leases, so nothing shows whether a member's places are free.
+        if allowed is None and not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE:
+            allowed = self.spreading.allowance(session, now)
         if not session.willing or self._state.gathering or session.assignment_due or allowed == 0:
             # The member is woken once it may have records. It must be sent its assignment first.
             session.holder.linger_until = None

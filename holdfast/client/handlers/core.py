@@ -654,12 +654,15 @@ class RunnerCore:
 
     def _give_back_surplus(self, prefetch: Prefetch, now: float, out: list[Decision]) -> None:
         """Shrink the prefetch if the running calls are slow, and release the records that no longer fit."""
+        held = prefetch.size
         if prefetch.note_running(sum(now - job.since for job in self._running), len(self._running)):
             out.append(Resize(prefetch.size))
+            # Brokers send these records back only if no other worker has a free place.
+            held = prefetch.size if prefetch.size > prefetch.least else self._options.at_once
         for job in self._running:
             job.since = now
         if prefetch.give_backs_left:
-            keep = prefetch.size - sum(not job.lost for job in self._records_at_work())
+            keep = held - sum(not job.lost for job in self._records_at_work())
             if surplus := self._queues.trim(keep, max(2, prefetch.size // self._options.at_once)):
                 prefetch.give_backs_left -= 1
                 out += [Settle(job.record, LET_GO) for job in surplus]

@@ -1,0 +1,64 @@
+"""Fills the free places of all handlers before any handler prefetches, in a group without owners.
+
+A handler is always sent enough records for its own free places, so this rule cannot stop a group.
+"""
+
+from __future__ import annotations
+
+from holdfast.cluster.delivery.membership.sessions import Session
+
+#: Behind calls as short as this, a record waits too briefly to be worth a message to another worker.
+_QUICK_SECONDS = 0.05
+#: A handler asks for this many records for each place, until it finds its calls quick or is told otherwise.
+_LEAST_PREFETCH = 2
+
+
+class Spreading:
+    """Tracks the handlers that may have free places, by their topics, and the speed of each handler."""
+
+    def __init__(self) -> None:
+        self._free: dict[tuple[str, ...], dict[Session, None]] = {}
+        self._quick: set[Session] = set()
+        #: The time at which each handler last settled a record, or was sent one while it had none.
+        self._since: dict[Session, float] = {}
+
+    def note_places(self, session: Session) -> None:
+        """Note that a handler may have a free place again."""
+        if session.hello.sources and not session.holder.gone:
+            self._free.setdefault(session.hello.sources, {})[session] = None
+
+    def note_settle(self, session: Session, held: int, now: float, *, has_nacks: bool) -> None:
+        """Judge the speed of a handler that held so many records before its last Settle."""
+        if session in self._since and (ended := held - session.holder.in_flight) > 0:
+            seconds = (now - self._since[session]) * min(held, session.holder.concurrency) / ended
+            self._since[session] = now
+            # A handler that turns slow releases many records at once, which must not look like speed.
+            (self._quick.discard if has_nacks or seconds > _QUICK_SECONDS else self._quick.add)(session)
+
+    def remove(self, session: Session) -> None:
+        """Forget a stream that has ended."""
+        self._quick.discard(session)
+        self._since.pop(session, None)
+        self._forget_places(session)
+
+    def allowance(self, session: Session, now: float) -> int | None:
+        """Return how many records a member may be sent now, or None if only its credits limit that."""
+        holder, sources = session.holder, session.hello.sources
+        if not sources:
+            return None
+        if not holder.in_flight:
+            self._since[session] = now
+        prefetch = holder.credits + holder.in_flight
+        if session in self._quick and prefetch > _LEAST_PREFETCH * holder.concurrency:
+            return None
+        while other := next((it for it in self._free.get(sources, ()) if it is not session), None):
+            if other.willing and other.holder.takes and other.holder.in_flight < other.holder.concurrency:
+                return max(holder.concurrency - holder.in_flight, 0)
+            self._forget_places(other)
+        return None
+
+    def _forget_places(self, session: Session) -> None:
+        free = self._free.get(session.hello.sources, {})
+        free.pop(session, None)
+        if not free:
+            self._free.pop(session.hello.sources, None)
