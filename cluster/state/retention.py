@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from itertools import islice
 
+from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.feature_levels import NEWEST_BATCH
 from holdfast.storage import archive, cursors, marks, partitions, producers, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
@@ -120,11 +122,13 @@ def _before_by_size(r: Reader, topic: TopicRow, partition: int, state: Partition
     excess = state.bytes - topic.retention_bytes
     if not topic.retention_bytes or excess <= 0:
         return 0
-    before = 0
+    before, keeps_newest = 0, applied_level(r) >= NEWEST_BATCH.level
     for row in islice(partitions.index_scan(r, topic.id, partition, state.start_offset), step):
         # A chunk stays until all of it is in excess, so that archiving never shortens a topic's history.
         if excess <= 0 or (row.chunk is not None and excess < row.length):
             break
+        if keeps_newest and row.length >= topic.retention_bytes + excess:
+            break  # Nothing follows this batch, so the partition would be empty.
         excess -= row.length
         before = row.next_offset
     return before

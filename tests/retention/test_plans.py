@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.retention import plan_expiry, plan_trims
 from holdfast.storage import partitions, producers
@@ -55,6 +58,15 @@ def test_by_time() -> None:
     assert state(replica, topic_id).bytes == 0
 
 
+@pytest.mark.parametrize(("level", "left"), [(6, 0), (LATEST, 2)])
+def test_a_size_limit_never_removes_the_newest_batch(level: int, left: int) -> None:
+    replica = Replica(STEP, level=level)
+    topic_id = replica.topic("t", retention_bytes=1)
+    fill(replica, topic_id, 6)
+    carry_out(replica, T0)
+    assert state(replica, topic_id).start_offset == 12 - left
+
+
 def test_by_size() -> None:
     replica = Replica(STEP)
     topic_id = replica.topic("t")
@@ -84,8 +96,8 @@ def test_plans_are_bounded_and_go_round() -> None:
     topic_id = replica.topic("t", 5)
     other = replica.topic("u", 1)
     for partition in range(5):
-        fill(replica, topic_id, 1, partition)
-    fill(replica, other, 1)
+        fill(replica, topic_id, 2, partition)
+    fill(replica, other, 2)
     replica.do(update("t", retention_bytes=1))
     replica.do(update("u", retention_bytes=1))
     seen = []
