@@ -289,7 +289,8 @@ class Loading:
                 moved = row.floor > partition.flow.durable
                 partition.flow.reload(row.floor, row.chunks, row.retries, charged.get(key, ()))
                 partition.flow.durable = row.floor
-                partition.owner = row.owner
+                if partition.owner != row.owner:  # The row names a member that has left, or is back.
+                    state.give(partition, row.owner)
                 if moved:
                     # The answer that would have reported this floor is lost or late.
                     self._notifications.tell_committed(partition)

@@ -10,7 +10,7 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from holdfast.cluster.commands import encode_op
@@ -150,6 +150,7 @@ class Administered(Model):
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
+@example(seed=4619)  # An owner that returned got records before its assignment.
 def test_any_run_in_which_the_group_changes(ordering: int, seed: int) -> None:
     model = Administered(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
