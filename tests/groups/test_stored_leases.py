@@ -13,12 +13,14 @@ from holdfast.client.transport.connection import Connection
 from holdfast.cluster.levels import LATEST
 from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.errors import GroupConflictError, StorageFullError
+from holdfast.rpc.services.consume import receiver
 from holdfast.rpc.services.consume.receiver import Receiver
 from holdfast.v1 import bus_pb2
 from tests.support.sim_callers import OPTIONS
 from tests.support.sim_stage import Stage
 
 BOTH_LEVELS = [STORED_LEASES.level - 1, LATEST]
+YEAR_US = 365 * 86_400 * 10**6
 
 
 class Scene(Stage):
@@ -168,6 +170,24 @@ def test_a_lease_that_has_ended_is_not_restored(scene, ended_by):
     scene.sim.run_for(5.2 if ended_by == "expiry" else 0)
     scene.crash()
     assert scene.seconds_until("a0 b0") < 1
+
+
+def test_a_lease_that_a_wrong_clock_has_stamped_lasts_no_longer(scene, monkeypatch):
+    """The log's clock was a year ahead when the lease was stored, and an operator has rewound it since."""
+    to_store = receiver.to_store
+
+    def a_year_ahead(*given):
+        op = to_store(*given)
+        op.lease.began_us += YEAR_US
+        op.lease.records[0].until_us += YEAR_US
+        return op
+
+    scene.begin("a0")
+    with monkeypatch.context() as patch:
+        patch.setattr(receiver, "to_store", a_year_ahead)
+        scene.receive()
+    scene.crash()
+    assert scene.seconds_until("a0") == pytest.approx(20, abs=1.5)
 
 
 def test_a_response_that_was_lost_with_the_leader_costs_no_wait_and_no_attempt(scene):

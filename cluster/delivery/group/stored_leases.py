@@ -62,7 +62,9 @@ def restore(state: GroupState, stored: dict[str, bytes], since: float, now: floa
 
 def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: float, now: float) -> None:
     """Give a lease to an ended session in its member's seat, from which a receiver can take it over."""
-    stamp_us, timeout = state.context.stamp_us(), state.definition.ack_timeout_ms / 1_000
+    # The log's clock may have been rewound since the lease began, which must not prolong the lease.
+    stamp_us = max(state.context.stamp_us(), lease.began_us)
+    timeout = state.definition.ack_timeout_ms / 1_000
     # The caller could not extend its lease while there was no leader.
     earliest = since + min(timeout, seat.grace_ms / 1_000)
     ends: dict[PartitionKey, dict[int, float]] = defaultdict(dict)
