@@ -59,6 +59,11 @@ class Admission:
         if not known and max(len(present.seats), len(present.sessions)) >= most:
             session.end(LimitExceededError(f"group {state.name!r} has {most} members, which is the maximum"))
             return
+        if not present.sessions:
+            # Only a fetch notices a trim, and a group without streams makes none.
+            with state.context.read() as reader:
+                for partition in state.partitions:
+                    self._progress.pass_trimmed(reader, partition, now)
         earlier, seated = present.arrive(session)
         if earlier is not None and earlier.stored is not None and session.hello.by_calls:
             # A receiver takes over the lease that this leader has restored for its caller.
