@@ -223,6 +223,26 @@ def test_a_call_that_exceeds_the_longest_lease_fails(world):
     assert world.now - world.calls[0].at >= ACK_TIMEOUT
 
 
+@pytest.mark.parametrize("ordering", ["key"])
+@pytest.mark.parametrize(
+    ("way", "workers"), [("handler", 1), ("handler", 2), ("join", 2), ("receive", 2), ("testbus", 2)]
+)
+def test_the_retry_of_a_call_that_hangs_goes_to_another_worker(world, workers):
+    world.define(attempts=3, max_lease=ACK_TIMEOUT, ack_timeout=60)
+    world.publish("a0", "a1")
+    world.handle = lambda call: world.sleep(600 if len(world.calls) == 1 else 0)
+    world.start()
+    world.until(lambda: world.calls)
+    if workers == 1:
+        world.wait(4 * ACK_TIMEOUT)
+        assert world.dead_letters()[0].value == b"a0", "the record must not wait for a second worker"
+    else:
+        world.start()
+        world.until(lambda: len(world.calls) == 3)
+        assert world.attempts()[:2] == [("a0", 1), ("a0", 2)]
+        assert world.dead_letters() == []
+
+
 # -- operators -----------------------------------------------------------------------------
 
 

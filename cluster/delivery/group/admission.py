@@ -220,6 +220,8 @@ class Admission:
         )
         for partition, each in charged:
             partition.failed(each.offset, session)
+            if cause is Cause.MAX_LEASE and not (self.state.owned or session.hello.by_calls):
+                session.overrun.add((partition.flow, each.offset))
             self._progress.charge(partition, each, blamed.cause, now, blamed.error)
             dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
         self._progress.count_returned(cause, held - session.holder.in_flight, now, dying)

@@ -116,9 +116,28 @@ class Sending:
             and (not owned or partition.owner == session.member)
             and not partition.flow.unstored.blocks(WHOLE, holder)
         ]
+        if session.overrun and (left := self._left_to_others(session)):
+            flows = [flow for flow in flows if flow not in left]
         if session.hello.reads_less_than(state.definition):
             return [flow for flow in flows if session.hello.reads(flow.topic)]
         return flows
+
+    def _left_to_others(self, session: Session) -> set[Flow]:
+        """Return the flows with a due retry that would wait behind its own hanging call in this member."""
+        session.overrun = {(flow, offset) for flow, offset in session.overrun if offset in flow.retrying}
+        stamp_us = self._state.context.stamp_us()
+        return {
+            flow
+            for flow, offset in session.overrun
+            if flow.may_retry(offset, session.holder, stamp_us)
+            and any(
+                other.willing
+                and (holder.takes or holder.in_flight)
+                and other.hello.reads(flow.topic)
+                and (flow, offset) not in other.overrun
+                for holder, other in self._by_holder.items()
+            )
+        }
 
     def tell(self, event: FlowEvent) -> None:
         """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
@@ -182,6 +201,7 @@ class Sending:
         elif (
             self.aside is not None
             or holder.alone
+            or session.overrun
             or holder.share.has_left_some
             or holder.linger_until is not None
             or session.hello.reads_less_than(self._state.definition)

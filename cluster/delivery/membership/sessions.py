@@ -8,6 +8,7 @@ from typing import Any
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.hello import Hello
+from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.load import Load
@@ -39,6 +40,7 @@ class Session:
         forgets_late_acks: the next Assignment is sent twice. If a record comes again whose ack was too late,
             a member acks it without a call. An Assignment that follows no Welcome makes it forget such acks.
         has_lost_run: the leases of several records of one key have timed out together.
+        overrun: the records that the member has held for ``max_lease``. Their calls may still hang there.
         earlier: the member's previous stream, until it is decided which of its leases carry over.
         committed: the committed offsets that the member has yet to be sent.
         standing: the paused partitions and their reasons, as last sent to the member.
@@ -74,6 +76,7 @@ class Session:
         self.welcomed = False
         self.unsettled = 0
         self.assignment_due = self.forgets_late_acks = self.has_lost_run = False
+        self.overrun: set[tuple[Flow, int]] = set()
         self.earlier: Session | None = None
         self.committed: dict[PartitionKey, int] = {}
         self.standing: dict[PartitionKey, Pause] = {}
