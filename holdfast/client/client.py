@@ -53,6 +53,7 @@ from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, parse_endpoints
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
 from holdfast.common.contexts import find
 from holdfast.common.target import FileName, Target
@@ -115,6 +116,7 @@ class Client(
                 process=lambda: THIS_PROCESS if self._effects is REAL else Process(),
                 routes=self.routes,
                 lag=self.lag,
+                level=lambda needed: level_of(self._connected, None, needed),
             )
         )
         self._closed = False

@@ -1,7 +1,8 @@
 """Decides when the handler runner begins, cancels and settles records. No I/O, no clock.
 
 A record waits behind earlier records of its *queue* (its partition or key), and then for one of the
-``concurrency`` *slots*. Its outcome is reported once, when its call ends or is abandoned.
+``concurrency`` *slots*. Its outcome is reported once, when its call ends or is abandoned. A quick call
+that only waits for its commit gives up its slot, but holds its queue.
 
 A *batch* is passed to one call. A failed batch is retried in halves, before other records, until the faulty
 record is alone. This takes about 2 log n calls, and charges no other record. (Kafka's listeners retry the
@@ -46,6 +47,8 @@ from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 #: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
+#: A crash repeats the calls that wait for their commits, so their number and their total work are bounded.
+_MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.005
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
 
@@ -119,6 +122,10 @@ class RunnerCore:
         self._working = 0
         #: The running calls, oldest first.
         self._running: dict[Job, None] = {}
+        #: Running calls may give up their slots for their commits. The runner sets this.
+        self.commits_free_slots = False
+        #: The running calls that have done so, each with the seconds that its handler took.
+        self.committing: dict[Job, float] = {}
         #: The calls that were cancelled and still run.
         self._ending: dict[Job, None] = {}
         #: The number of abandoned calls that still occupy a slot.
@@ -143,7 +150,7 @@ class RunnerCore:
 
     @property
     def busy(self) -> int:
-        """Return the number of slots taken by running calls, abandoned ones included."""
+        """Return the number of running calls, abandoned ones included."""
         return len(self._running) + len(self._ending) + self._abandoned
 
     @property
@@ -259,6 +266,17 @@ class RunnerCore:
             self._steer(out, again=True)  # The record was skipped, so the breaker still needs a trial.
         return out
 
+    def commits(self, job: Job, seconds: float, now: float) -> bool:
+        """Free the slot of a call whose handler took ``seconds``, and tell whether that was allowed."""
+        if not self.commits_free_slots or self.is_held or len(self.committing) >= _MAX_COMMITTING:
+            return False
+        if sum(self.committing.values(), seconds) > _MAX_COMMITTING_SECONDS:
+            return False
+        self.committing[job] = seconds
+        if self._prefetch is not None:
+            self._prefetch.note_slot(now - job.since)
+        return True
+
     def ended(
         self,
         job: Job,
@@ -273,10 +291,11 @@ class RunnerCore:
                 the same queue were left out too.
         """
         out: list[Decision] = []
+        seconds = now - job.since if self.committing.pop(job, None) is None else 0.0
         if self._prefetch is not None:
             handled = len(job.company) + 1 if error is None else 0
             is_last = not self._queues.waiting and len(self._running) == 1
-            if self._prefetch.note_call(now - job.since, handled, is_last=is_last):
+            if self._prefetch.note_call(seconds, handled, is_last=is_last):
                 self._capacity = max(self._capacity, self._prefetch.size)
                 out.append(Resize(self._prefetch.size))
         if job.told:
@@ -457,11 +476,12 @@ class RunnerCore:
         return Begin(job)
 
     def _has_slot(self) -> bool:
+        taken = self.busy - len(self.committing)
         if self.beside is None:
-            return self.busy < self._options.concurrency
+            return taken < self._options.concurrency
         if self._live is not None and self._live.wants_slot:
             return False
-        return self.busy + self.beside.busy < self._options.concurrency
+        return taken + self.beside.busy - len(self.beside.committing) < self._options.concurrency
 
     def _next_batch(self, size: int, now: float) -> Job | None:
         # A batch waits to be filled only while more records can arrive. A trial record runs alone.
@@ -655,7 +675,8 @@ class RunnerCore:
     def _give_back_surplus(self, prefetch: Prefetch, now: float, out: list[Decision]) -> None:
         """Shrink the prefetch if the running calls are slow, and release the records that no longer fit."""
         held = prefetch.size
-        if prefetch.note_running(sum(now - job.since for job in self._running), len(self._running)):
+        seconds = sum(now - job.since for job in self._running if job not in self.committing)
+        if prefetch.note_running(seconds, len(self._running)):
             out.append(Resize(prefetch.size))
             # Brokers send these records back only if no other worker has a free place.
             held = prefetch.size if prefetch.size > prefetch.least else self._options.at_once

@@ -40,6 +40,8 @@ class Invoking:
 
     Args:
         transaction: opens a call's transaction. With None, the handler's return settles the records.
+        clock: returns monotonic seconds.
+        on_commit: is told of a call that begins its commit, and of the seconds that its handler took.
     """
 
     def __init__(
@@ -48,7 +50,11 @@ class Invoking:
         connection: GroupConnection,
         transaction: OpenTransaction | None,
         scope: Scope,
+        clock: Callable[[], float],
+        on_commit: Callable[[Job, float], None],
     ) -> None:
+        self._clock = clock
+        self._on_commit = on_commit
         self._handler = handler
         self._connection = connection
         self._transaction = transaction
@@ -75,6 +81,7 @@ class Invoking:
             if (returned := await self._begin(self._values_of_one(job))) is not None:
                 await self._done(returned)
             return
+        began = self._clock()
         values, records = self._values(job, apart)
         if self._transaction is None:
             if values is not None:
@@ -96,6 +103,7 @@ class Invoking:
                 handled = True
                 if not job.given_up:
                     job.due = None  # The timeout ends here, because a slow commit is not the record's fault.
+                    self._on_commit(job, self._clock() - began)
         except HoldfastError as error:
             if handled and isinstance(error, _TAKEN):
                 raise RecordTaken(str(error)) from error

@@ -38,6 +38,10 @@ class Prefetch:
         """
         self._has_seen_retry = True
 
+    def note_slot(self, seconds: float) -> None:
+        """Count the seconds of a call that gives up its slot. Its commit does not count as work."""
+        self._seconds += seconds
+
     def note_call(self, seconds: float, handled: int, *, is_last: bool) -> bool:
         """Count a call that has handled so many records, and tell whether the size has changed."""
         self._seconds += seconds

@@ -134,11 +134,12 @@ class Runner:
         self._spans = Spans(handler.options.group, links=links)
         self._loop = asyncio.get_running_loop()
         self._from_threads = FromThreads(connection, self._loop.call_soon_threadsafe)
+        self._timers: Timers = timers or self._loop
+        opens = transaction if self._once else None
         self._invoking = {
-            each: Invoking(each, connection, transaction if self._once else None, scope or Scope())
+            each: Invoking(each, connection, opens, scope or Scope(), self._timers.time, self._commits)
             for each in {handler, *handler.parts}
         }
-        self._timers: Timers = timers or self._loop
         self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy, unknown)
         process = live._solo.process if live else process or Process()
         self._solo: Solo = Solo(process, self._core, connection, self._timers, self._do, self._spawn)
@@ -284,6 +285,10 @@ class Runner:
         self.joined = True
         if self._connection.definition is not None:
             self._core.policy.learn(self._connection.definition)
+
+    def set_commits(self, *, free_slots: bool) -> None:
+        """Say whether a call may give up its slot while it waits for its commit."""
+        self._core.commits_free_slots = free_slots
 
     def lost(self, topic: str, partition: int, offset: int) -> None:
         """Drop a record that was taken from this member."""
@@ -465,8 +470,13 @@ class Runner:
             if not waiter.done():
                 waiter.set_result(None)
                 return
-        if len(self._workers) < self.handler.options.concurrency:
+        if len(self._workers) < self.handler.options.concurrency + len(self._core.committing):
             self._workers.append(self._spawn(self._work()))
+
+    def _commits(self, job: Job, seconds: float) -> None:
+        if self._core.commits(job, seconds, now := self._timers.time()):
+            # Timers and log lines of other records must not inherit this call's span.
+            self._context.run(self._do, self._core.fill(now))
 
     def _ended(self, job: Job, error: BaseException | None, apart: Apart) -> None:
         if error is None and not apart and not job.told:

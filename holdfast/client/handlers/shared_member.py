@@ -120,6 +120,7 @@ def _shared_options(team: Sequence[AnyHandler]) -> Options:
         create_dead_letter=all(each.create_dead_letter for each in options),
         # A handler may rely on its limit, so the lowest one counts.
         concurrency=min(each.concurrency for each in options),
+        is_serial=any(each.is_serial for each in options),
         prefetch=max(each.capacity for each in options) if _values(team, "prefetch") else None,
         prefetch_bytes=min(_values(team, "prefetch_bytes"), default=None),
         batch=max(_values(team, "batch"), default=None),

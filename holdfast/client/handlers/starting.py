@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -37,9 +38,11 @@ from holdfast.client.model.events import (
 )
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo
+from holdfast.client.publishing.merged_commits import MergedCommits
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
+from holdfast.common.feature_levels import BLAME
 from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
@@ -70,6 +73,7 @@ class Starter:
         pause, routes: see ``GroupSetup``.
         process: returns the process of a new runner.
         locks: the lock of each group's ``GroupSetup``.
+        level: returns the cluster's feature level, given the level that the caller hopes for.
     """
 
     topic: Callable[[str], Awaitable[TopicInfo]]
@@ -85,6 +89,7 @@ class Starter:
     routes: Routes | None = None
     lag: Callable[..., Awaitable[Sequence[Any]]] | None = None
     locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
+    level: Callable[[int], Awaitable[int]] | None = None
 
     def start(
         self,
@@ -115,6 +120,8 @@ class Starter:
                 if setup.creates_by_joining:
                     setup.creates_by_joining = False
                     runner.in_background(self._log_creation(options.group))
+            if isinstance(event, Welcomed) and options.semantics == "exactly_once" and not options.is_serial:
+                runner.in_background(self._free_slots(runner))
             _pass_on(event, runner)
 
         async def recover(brokers: Connection, error: HoldfastError) -> bus_pb2.GroupDefinition | None:
@@ -165,7 +172,7 @@ class Starter:
         runner = self.make_runner(
             handler,
             connection,
-            transaction=self._transaction,
+            transaction=partial(self._transaction, MergedCommits(self.transaction)),
             links=self.links,
             join_replay=join_replay if handler.for_replays else None,
             live=live,
@@ -191,8 +198,21 @@ class Starter:
                 if warning := definition.both_ends_in_words(route):
                     event_log.warn_once(warning)
 
-    def _transaction(self, records: Sequence[Record]) -> AbstractAsyncContextManager[Transaction]:
-        return settling(self.transaction(), records)
+    async def _free_slots(self, runner: Runner) -> None:
+        """Let commits give up their slots, unless brokers would blame their records for a crash."""
+        try:
+            level = 0 if self.level is None else await self.level(BLAME.level)
+        except HoldfastError as error:
+            logger.info("%s: commits keep their slots until the next join: %s", runner.handler.name, error)
+            level = 0
+        runner.set_commits(free_slots=level >= BLAME.level)
+
+    def _transaction(
+        self, commits: MergedCommits, records: Sequence[Record]
+    ) -> AbstractAsyncContextManager[Transaction]:
+        transaction = self.transaction()
+        transaction._sender = commits.commit
+        return settling(transaction, records)
 
     async def make_dead_letter_topic(self, options: Options) -> None:
         """Create a missing dead-letter topic like the first source topic, unless that is missing, too."""

@@ -79,6 +79,8 @@ class Options:
     semantics: Semantics = "at_least_once"
     ordering: Ordering = "partition"
     concurrency: int = 1
+    #: The user has asked for ``concurrency=1``, so a call keeps its slot during its commit.
+    is_serial: bool = False
     batch: int | None = None
     max_wait: float = 0.0
     prefetch: int | None = None
@@ -379,7 +381,7 @@ def subscriber(
     decode: Callable[[bytes], Any] | None = None,
     semantics: Semantics = "at_least_once",
     ordering: Ordering = "partition",
-    concurrency: int = 1,
+    concurrency: int | None = None,
     batch: int | None = None,
     max_wait: Duration = 0.0,
     prefetch: int | None = None,
@@ -426,7 +428,8 @@ def subscriber(
         semantics: "at_least_once", "at_most_once" or "exactly_once".
         ordering: "partition" or "key" handles the records of each partition or key one at a time, in order.
             "none" keeps no order.
-        concurrency: the maximum number of concurrent calls.
+        concurrency: the maximum number of concurrent calls; the default is one. With "exactly_once", a call
+            for another key or partition may begin during a commit, unless you pass 1.
         batch: the maximum number of records in one call. With this option, the handler takes lists.
         max_wait: the seconds that the first record of a batch may wait for more records.
         prefetch: the maximum number of records that the worker holds, including those in progress. The
@@ -478,6 +481,7 @@ def subscriber(
         given[name] = _several(given[name])
     for name in ("max_wait", "timeout", "ack_timeout", "prune_every"):
         given[name] = seconds_of(given[name], name)
+    given |= {"concurrency": 1 if concurrency is None else concurrency, "is_serial": concurrency == 1}
     options = Options(**given | {"prune": with_context(prune)})
     check_name(group, "group")
     for topic in options.topics:

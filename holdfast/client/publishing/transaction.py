@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import islice
 from types import TracebackType
 from typing import Protocol, TypeGuard
 
@@ -25,6 +26,7 @@ from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
 from holdfast.client.transport.endpoint import TRANSACT, Method
 from holdfast.common.offset_runs import runs_of
+from holdfast.common.trace_context import sampled_context
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -96,6 +98,10 @@ class Leaseholder(Consumer, Protocol):
         ...
 
 
+#: A member, its record, and the session and lease under which the member has it.
+_Lease = tuple[Leaseholder, Record, tuple[str, tuple[int, int] | None]]
+
+
 class Placeholder(Consumer, Protocol):
     """A member whose records have no leases: a transaction names their places."""
 
@@ -146,10 +152,12 @@ class Transaction:
         self._topics: dict[str, bus_pb2.TopicRecords] = {}
         #: Of each record, its topic and number there.
         self._order: list[tuple[str, int]] = []
-        self._bytes = 0
+        self._bytes = self._sampled = 0
         self._consumed: dict[int, tuple[Consumer, dict[tuple[str, int, int], Record]]] = {}
         self._result: TransactionResult | None = None
         self._over = False
+        #: Sends the transaction. A handler's runner puts ``MergedCommits.commit`` here.
+        self._sender: Callable[[Transaction], Awaitable[TransactionResult]] = Transaction._send
 
     @property
     def result(self) -> TransactionResult:
@@ -205,6 +213,7 @@ class Transaction:
             records.idempotency_keys.extend([b""] * (number - len(records.idempotency_keys)))
             records.idempotency_keys.append(mark)
         self._order.append((topic, number))
+        self._sampled += bool(pairs and sampled_context(pairs))
 
     def publish_later(
         self,
@@ -299,35 +308,11 @@ class Transaction:
         if not self._order and not self._consumed and not self._request.delays:
             self._result = TransactionResult(())
             return self._result
-        leases = self._leases()
         try:
-            response = await self._commit()
+            self._result = await self._sender(self)
         except BaseException as error:
             self._spans.failed(error)
-            if not isinstance(error, TransactionRefusedError):
-                raise
-            # Brokers deliver nothing again that a member still works on, as far as they know. Whoever catches
-            # this may say something else of the records first.
-            for source, record, _ in leases:
-                asyncio.get_running_loop().call_soon(source.release, record)
             raise
-        if response.repeated_call:
-            # What a member was given since is open again: somebody has set the group's position.
-            for before, (source, record, lease) in zip(leases, self._leases(), strict=True):
-                if lease[1] is not None and lease != before[2]:
-                    source.release(record)
-        for consumer, records in self._consumed.values():
-            consumer.consumed(records.values())
-        delays = list(zip(self._request.delays, response.delays, strict=True))
-        self._result = TransactionResult(
-            self._acks(response),
-            tuple(
-                delayed_of(change.topic, outcome.name, outcome.due_at_us, change.record)
-                for change, outcome in delays
-                if not change.cancel
-            ),
-            tuple(outcome.was_waiting for change, outcome in delays if change.cancel),
-        )
         self._spans.committed(self._result.acks)
         return self._result
 
@@ -359,12 +344,58 @@ class Transaction:
 
     # -- the call ------------------------------------------------------------------
 
-    async def _commit(self) -> bus_pb2.TransactResponse:
+    async def _send(self) -> TransactionResult:
+        """Send this transaction alone."""
+        leases = self._leases()
+        try:
+            response = await self._commit(Tries())
+        except TransactionRefusedError:
+            # Brokers deliver nothing again that a member still works on, as far as they know. Whoever catches
+            # this may say something else of the records first.
+            for source, record, _ in leases:
+                asyncio.get_running_loop().call_soon(source.release, record)
+            raise
+        return self._conclude(response, leases)
+
+    async def _send_merged(self, parts: Sequence[Transaction], tries: Tries) -> list[TransactionResult]:
+        """Send transactions with the same topics as this one. After a failure, each can still go alone."""
+        self._topics = {topic: bus_pb2.TopicRecords(topic=topic) for topic in parts[0]._topics}
+        for part in parts:
+            self._order += [(topic, len(self._topics[topic].records) + at) for topic, at in part._order]
+            for topic, records in part._topics.items():
+                self._topics[topic].MergeFrom(records)
+            for _, consumed in part._consumed.values():
+                for record in consumed.values():
+                    self.consume(record)
+        leases = self._leases()
+        acks = iter(self._conclude(await self._commit(tries, is_merged=True), leases).acks)
+        return [TransactionResult(tuple(islice(acks, len(part._order)))) for part in parts]
+
+    def _conclude(self, response: bus_pb2.TransactResponse, leases: list[_Lease]) -> TransactionResult:
+        """Tell the members that their records are settled, and return the result."""
+        if response.repeated_call:
+            # What a member was given since is open again: somebody has set the group's position.
+            for before, (source, record, lease) in zip(leases, self._leases(), strict=True):
+                if lease[1] is not None and lease != before[2]:
+                    source.release(record)
+        for consumer, records in self._consumed.values():
+            consumer.consumed(records.values())
+        delays = list(zip(self._request.delays, response.delays, strict=True))
+        return TransactionResult(
+            self._acks(response),
+            tuple(
+                delayed_of(change.topic, outcome.name, outcome.due_at_us, change.record)
+                for change, outcome in delays
+                if not change.cancel
+            ),
+            tuple(outcome.was_waiting for change, outcome in delays if change.cancel),
+        )
+
+    async def _commit(self, tries: Tries, *, is_merged: bool = False) -> bus_pb2.TransactResponse:
         self._request.appends.extend(self._topics.values())
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout
         backoff = self._connection.backoff()
-        tries = Tries()
         method = TRANSACT_DELAYS if self._request.delays else TRANSACT
         unknown_since: float | None = None
         while True:
@@ -388,7 +419,8 @@ class Transaction:
             except HistoryChangedError as error:
                 failed = error  # The next round checks whether it names offsets of the old history.
             except HoldfastError as error:
-                if not error.retriable:
+                # The cause may lie in one part of a merged transaction, so the parts retry alone.
+                if not error.retriable or (is_merged and not tries.uncertain):
                     raise
                 failed = error
             delay = max(backoff.delay(failed), _RECONNECT_SECONDS if sessions else 0.0)
@@ -412,7 +444,7 @@ class Transaction:
         """Of each member that consumes by lease."""
         return [source.session for source, _ in self._consumed.values() if _has_leases(source)]
 
-    def _leases(self) -> list[tuple[Leaseholder, Record, tuple[str, tuple[int, int] | None]]]:
+    def _leases(self) -> list[_Lease]:
         """Of each record that is leased to a member: to which, and how."""
         return [
             (source, record, (source.session, source.lease(record)))

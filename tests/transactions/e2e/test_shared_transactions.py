@@ -184,7 +184,7 @@ async def test_a_call_begins_after_the_previous_commit_which_takes_one_entry(run
     assert indexes[-1] - indexes[1] == 18
 
 
-async def test_concurrent_calls_of_a_handler_share_requests_and_store_no_floors(running, sent, monkeypatch):
+async def test_concurrent_calls_of_a_handler_share_commits_and_store_no_floors(running, sent, monkeypatch):
     _, _, bus = running
     await bus.create_topic("in", partitions=3)
     values = [b"%d" % n for n in range(100)]
@@ -201,7 +201,7 @@ async def test_concurrent_calls_of_a_handler_share_requests_and_store_no_floors(
 
     await bus.run()
     assert sorted(await stored(bus)) == sorted(values)
-    assert max(sizes(sent)) > 1
+    assert sum(sizes(sent)) < len(values) / 4
     assert floors == []
 
 

@@ -124,3 +124,29 @@ async def test_a_quick_handler_keeps_order_and_attempts_without_runs(tmp_path, m
 
             await bus.run(signals=False)
     assert calls == sorted([(20, 2), *((offset, 1) for offset in range(40))])
+
+
+async def test_brokers_that_guess_the_blame_get_merged_commits_which_keep_their_slots(tmp_path):
+    """Release 0.6 blames a crash on a worker's first records, so those must be the ones in its slots."""
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.SIXTH_LEVEL)
+    values, transactions, uncommitted = [b"%d" % n for n in range(200)], [], []
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("in", partitions=3)
+            await bus.create_topic("out", partitions=1)
+            await bus.publish_many("in", values, values)
+
+            @bus.subscriber("in", group="g", semantics="exactly_once", ordering="key", concurrency=4)
+            async def copy(record: holdfast.Record, tx: holdfast.Transaction) -> None:
+                tx.publish("out", record.value)
+                transactions.append(tx)
+                uncommitted.append(sum(not each.committed for each in transactions))
+                if len(transactions) == len(values):
+                    bus.stop()
+
+            await bus.run(signals=False)
+            stored = [record async for record in bus.replay("out", linearizable=True)]
+    assert sorted(record.value for record in stored) == sorted(values)
+    assert max(uncommitted) == 4
+    assert sum(bool(tx._request.consume) for tx in transactions) < len(values) / 2, "few were sent alone"
