@@ -42,13 +42,15 @@ app = FastAPI(lifespan=lifespan)
 async def health() -> dict[str, str]:
     if app.state.handling.done():  # run() has logged the reason.
         raise HTTPException(503, "the handlers have stopped")
+    if not bus.worker_status.state.is_live:
+        raise HTTPException(503, str(bus.worker_status))
     return {"handlers": "running"}
 
 
 @app.get("/ready")
 async def ready() -> dict[str, str]:
     if not bus.ready:
-        raise HTTPException(503, "the handlers are not in their groups")
+        raise HTTPException(503, str(bus.worker_status))
     return {"handlers": "ready"}
 
 

@@ -111,6 +111,7 @@ if TYPE_CHECKING:
     from holdfast.client.options import ClientOptions
     from holdfast.client.publishing.transaction import Transaction, TransactionResult
     from holdfast.client.tables.table import Table
+    from holdfast.common.worker_states import WorkerState, WorkerStatus
     from holdfast.conditions import Condition
     from holdfast.errors import HoldfastError
 
@@ -177,6 +178,7 @@ _HOMES = {
     ),
     "client.consuming.membership": ("Membership",),
     "client.model.health": ("ClientHealth",),
+    "common.worker_states": ("WorkerState", "WorkerStatus"),
     "client.options": ("ClientOptions",),
     "client.calls.quotas": ("Quota",),
     "client.model.timers": ("Delayed", "ScheduleInfo"),
@@ -317,6 +319,8 @@ __all__ = [
     "TransactionResult",
     "Verdict",
     "Welcomed",
+    "WorkerState",
+    "WorkerStatus",
     "connect",
     "connect_sync",
     "decoder_for",

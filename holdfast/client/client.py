@@ -56,6 +56,7 @@ from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
 from holdfast.common.contexts import find
+from holdfast.common.opening import OPENER
 from holdfast.common.target import FileName, Target
 from holdfast.errors import ClosedError
 
@@ -137,8 +138,7 @@ class Client(
             if not session.closing:
                 return self
             await session.close()
-        connection = Connection(self._endpoints, self.options, self._effects)
-        await connection.start()
+        connection: Connection = await OPENER.get()(self._connect)
         if self._session is not None:  # Another task has opened the client meanwhile.
             await connection.close()
             return self
@@ -146,6 +146,11 @@ class Client(
         self._subscriptions = self._session.subscriptions
         self._closed = False
         return self
+
+    async def _connect(self) -> Connection:
+        connection = Connection(self._endpoints, self.options, self._effects)
+        await connection.start()
+        return connection
 
     async def close(self) -> None:
         """Send waiting records and acknowledgements, then disconnect, as the end of ``async with`` does.

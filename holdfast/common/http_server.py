@@ -46,4 +46,9 @@ def text_server(
         daemon_threads = True
         block_on_close = False
 
+        def server_bind(self) -> None:
+            if address.host == "::" and socket.has_dualstack_ipv6():  # Some systems default to IPv6 alone.
+                self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            super().server_bind()
+
     return Server(place, Handler)  # type: ignore[arg-type]

@@ -40,6 +40,7 @@ from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import failure_of
 from holdfast.client.handlers.including import handlers_in
 from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.shared_member import combine
 from holdfast.client.handlers.starting import dead_letter_bytes
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
@@ -158,7 +159,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         self._client = client or Client("testbus:1", ClientOptions())
         self.options, self._effects = self._client.options, replace(REAL, wall_us=self.clock.wall_us)
         self._stand_in = StandIn(
-            self._client, self._broker, self._include_handlers, self._stop_all, self._joined
+            self._client, self._broker, self._include_handlers, self._stop_all, self._living_runners
         )
         self._scope, self._state = self._client._host.starter.scope, state
         #: It is None until the lifespan has opened.
@@ -299,9 +300,8 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             if handler not in included:
                 self.include(handler)
 
-    def _joined(self) -> bool:
-        living = [each.runners[0] for each in list(self._running.values()) if not each.task.done()]
-        return bool(living) and all(runner.joined for runner in living)
+    def _living_runners(self) -> list[Runner]:
+        return [each.runners[0] for each in list(self._running.values()) if not each.task.done()]
 
     def _stop_all(self, grace: float) -> None:
         for runner in self._living():

@@ -11,11 +11,13 @@ from typing import Any
 import grpc
 
 from holdfast.client.client import Client
-from holdfast.client.handlers.host import HandlerHost
+from holdfast.client.handlers.host import HandlerHost, status_of
+from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.clock import Clock
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.credentials import Credentials
+from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import FailedPreconditionError
 from holdfast.testing.broker import LocalBroker
 from holdfast.testing.services import LocalNode
@@ -32,7 +34,7 @@ class StandIn:
         broker: answers it.
         start: has the client's handlers run; called when they have to.
         stop: ends them, given seconds of grace.
-        joined: tells whether they have joined their groups.
+        runners: returns their runners.
     """
 
     def __init__(
@@ -41,14 +43,14 @@ class StandIn:
         broker: LocalBroker,
         start: Callable[[], None],
         stop: Callable[[float], None],
-        joined: Callable[[], bool],
+        runners: Callable[[], list[Runner]],
     ) -> None:
         self.client = client
         self._broker = broker
         self._start = start
         self._effects, self._host, self._clock = client._effects, client._host, client.clock
         self._stop = stop
-        self._joined = joined
+        self._runners = runners
 
     @property
     def handlers(self) -> list[Handler[Any, Any]]:
@@ -81,7 +83,7 @@ class StandIn:
             wall_us=self._broker.times.wall_us,
             checks_leases=False,
         )
-        client._host = _Host(self._host, self._stop, self._joined)
+        client._host = _Host(self._host, self._stop, self._runners)
         client.clock = clock
         await client.start()
 
@@ -105,17 +107,19 @@ class StandIn:
 class _Host(HandlerHost):
     """In place of the client's: ``run`` waits for ``stop``, for the handlers run already."""
 
-    def __init__(self, real: HandlerHost, stop: Callable[[float], None], joined: Callable[[], bool]) -> None:
+    def __init__(
+        self, real: HandlerHost, stop: Callable[[float], None], runners: Callable[[], list[Runner]]
+    ) -> None:
         super().__init__(real.starter)
         self.handlers = real.handlers
         self._end = stop
-        self._joined = joined
+        self._runners_now = runners
         self._over = asyncio.Event()
         self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
 
     @property
-    def ready(self) -> bool:
-        return not self._over.is_set() and self._joined()
+    def status(self) -> WorkerStatus:
+        return WorkerStatus(WorkerState.STOPPING) if self._over.is_set() else status_of(self._runners_now())
 
     async def run(
         self,

@@ -34,7 +34,8 @@ SUBJECTS = (
         "handlers",
         "Handlers",
         "handlers handler_errors payloads retry",
-        "subscriber Client.subscriber Client.include Client.run Client.ready Client.stop Record",
+        "subscriber Client.subscriber Client.include Client.run Client.ready Client.stop Record "
+        "Client.worker_status WorkerStatus WorkerState",
     ),
     Subject(
         "connecting",

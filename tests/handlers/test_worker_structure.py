@@ -2,6 +2,7 @@
 
 import sys
 from contextlib import asynccontextmanager, contextmanager
+from functools import wraps
 from types import ModuleType
 
 import pytest
@@ -173,3 +174,42 @@ async def test_a_module_brings_each_of_its_own_handlers_once(module):
 def test_handlers_that_hide_each_other_are_warned_of(module, caplog):
     connect().include(module("unnamed", "@subscriber('orders', group='a')\ndef _(order): ..."))
     assert "only the last handler named _" in caplog.text
+
+
+KEPT = "@subscriber('orders', group='kept')\ndef kept(order): ...\n"
+LOST = "@subscriber('orders', group='lost')"
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        f"@(lambda inner: lambda order: inner(order))\n{LOST}\ndef bill(order): ...",
+        f"{LOST}\ndef bill(order): ...\ndef bill(): ...",
+        f"class Billing:\n    {LOST}\n    def bill(order): ...",
+    ],
+)
+def test_include_warns_of_each_handler_that_it_leaves_out(source, module, caplog):
+    for _ in range(2):  # A second import replaces the handlers of the first.
+        made = module("feeds", KEPT + source)
+    connect().include(made)
+    [warning] = caplog.messages
+    assert "bill of group lost" in warning
+
+
+def test_a_package_warns_of_its_modules_handlers_unless_they_are_included(module, caplog):
+    inner, package, bus = module("mall.billing", KEPT), module("mall", KEPT), connect()
+    bus.include(inner)
+    bus.include(package)
+    assert not caplog.messages
+    connect().include(package)
+    assert "leaves out handler mall.billing.kept" in caplog.text
+
+
+def test_an_async_handler_under_a_plain_decorator_is_warned_of(caplog):
+    connect().include(bill)
+    assert not caplog.messages
+
+    async def ship(order): ...
+
+    connect().include(billing(wraps(ship)(lambda order: ship(order))))  # noqa: PLW0108 (it is the wrapper)
+    assert "ship is async, but a decorator without async hides that" in caplog.text

@@ -2,51 +2,41 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
+import socket
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from holdfast.common.http_server import text_server
 from holdfast.common.members import Address
+from holdfast.common.worker_states import WorkerStatus
 from holdfast.errors import PortInUseError
 
-logger = logging.getLogger("holdfast.run")
 
-#: An event loop that does not answer within this time counts as blocked.
-_BLOCKED_SECONDS = 5.0
+def parse_health(text: str) -> Address:
+    """Parse ``--health``. Without a host, the address covers IPv6 too if the machine has it."""
+    address = Address.parse(text, "--health")
+    return address._replace(host="::") if text.startswith(":") and socket.has_dualstack_ipv6() else address
 
 
 @contextmanager
-def serve_probes(
-    address: Address | None, is_ready: Callable[[], bool], loop: asyncio.AbstractEventLoop | None = None
-) -> Iterator[None]:
-    """Serve ``/healthz`` and ``/readyz`` if there is an address. Both fail while ``loop`` is blocked."""
-    if address is None:
-        yield
-        return
+def serve_probes(address: Address, status: Callable[[], WorkerStatus]) -> Iterator[int]:
+    """Serve ``/healthz`` and ``/readyz``, and yield the port."""
 
     def answer(path: str) -> tuple[int, bytes]:
-        if path not in ("/healthz", "/readyz"):
+        now = status()
+        passes = {"/healthz": now.state.is_live, "/readyz": now.state.is_ready}.get(path)
+        if passes is None:
             return 404, b"ask for /healthz or /readyz\n"
-        if loop is not None and not loop.is_closed():
-            turned = threading.Event()
-            loop.call_soon_threadsafe(turned.set)
-            if not turned.wait(_BLOCKED_SECONDS):
-                return 503, b"the event loop is blocked\n"
-        if path == "/readyz" and not is_ready():
-            return 503, b"not all handlers are in their groups\n"
-        return 200, b"ok\n"
+        return (200, b"ok\n") if passes else (503, f"{now}\n".encode())
 
     try:
         server = text_server(address, answer)
     except OSError as error:
         raise PortInUseError(f"--health: cannot listen on {address}: {error.strerror or error}") from error
     with server:
-        logger.info("serving /healthz and /readyz on port %d", server.server_address[1])
         threading.Thread(target=server.serve_forever, name="holdfast-probes", daemon=True).start()
         try:
-            yield
+            yield server.server_address[1]
         finally:
             server.shutdown()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import os
+from contextvars import copy_context
 from enum import StrEnum
 from typing import Annotated
 
@@ -13,7 +14,6 @@ import typer
 import holdfast
 from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.times import parse_seconds
-from holdfast.common.members import Address
 from holdfast.integrations.extras import needs_extra
 from holdfast.text.log_format import JsonFormatter, TextFormatter
 
@@ -57,26 +57,38 @@ def run(
 ) -> None:
     """Run the handlers of a program until Ctrl-C or SIGTERM.
 
-    If the program configures logging when it is imported, that configuration stays.
+    If the program configures logging when it is imported, that configuration stays. While no broker answers,
+    the worker waits.
     """
-    from holdfast.cli.actions.worker_probes import serve_probes
+    import asyncio
 
-    address = None if health is None else Address.parse(health, "--health")
+    from holdfast.cli.actions.worker_probes import parse_health
+    from holdfast.cli.actions.worker_start import WorkerStart
+
+    address = None if health is None else parse_health(health)
     if reload:
         _configure_logging(log_level, as_json=as_json)
         options = ["--grace", str(grace), "--log-level", log_level.value, *(["--json"] if as_json else [])]
         _run_reloading(["run", target, *options, *(["--health", health] if health else [])], grace)
         return
-    bus = load_client(target)
-    _configure_logging(log_level, as_json=as_json)
-    logger.info("starting %s in process %d", target, os.getpid())
-    if isinstance(bus, holdfast.SyncClient):
-        with serve_probes(address, lambda: bus.ready), bus:
+    with WorkerStart(address) as start:
+        # The program may yet configure logging. Until then, warnings have the format of the later lines.
+        start.callback(setattr, logging, "lastResort", logging.lastResort)
+        logging.lastResort = _log_handler(as_json=as_json)
+        with start.waiting_for_brokers():
+            bus = load_client(target)
+        _configure_logging(log_level, as_json=as_json)
+        logger.info("starting %s in process %d", target, os.getpid())
+        if (port := start.serve()) is not None:
+            logger.info("serving /healthz and /readyz on port %d", port)
+        if isinstance(bus, holdfast.SyncClient):
+            with start.waiting_for_brokers():
+                start.bus = start.enter_context(bus)
             bus.run(grace=grace)
-    else:
-        import asyncio
-
-        with asyncio.Runner() as runner, serve_probes(address, lambda: bus.ready, runner.get_loop()):
+        else:
+            runner = start.enter_context(asyncio.Runner())
+            with start.waiting_for_brokers():
+                start.bus = runner.run(bus.start(), context=copy_context())
             runner.run(_run_handlers(bus, grace))
     logger.info("stopped")
 
@@ -86,10 +98,14 @@ async def _run_handlers(bus: holdfast.Client, grace: float) -> None:
         await bus.run(grace=grace)
 
 
-def _configure_logging(level: Level, *, as_json: bool) -> None:
+def _log_handler(*, as_json: bool) -> logging.Handler:
     handler = logging.StreamHandler()
     handler.setFormatter(JsonFormatter() if as_json else TextFormatter())
-    logging.basicConfig(level=level.name, handlers=[handler])
+    return handler
+
+
+def _configure_logging(level: Level, *, as_json: bool) -> None:
+    logging.basicConfig(level=level.name, handlers=[_log_handler(as_json=as_json)])
     logging.captureWarnings(capture=True)
 
 

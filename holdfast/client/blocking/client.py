@@ -42,6 +42,7 @@ from holdfast.client.model.types import (
 from holdfast.client.process.green_threads import check_threads
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.common.target import FileName
+from holdfast.common.worker_states import WorkerStatus
 from holdfast.conditions import Condition
 
 if TYPE_CHECKING:
@@ -289,8 +290,13 @@ class SyncClient(BlockingCalls):
 
     @property
     def ready(self) -> bool:
-        """Tell whether all handlers have joined their groups. See ``Client.ready``."""
+        """Tell whether all handlers can begin calls. See ``Client.ready``."""
         return self._client.ready
+
+    @property
+    def worker_status(self) -> WorkerStatus:
+        """Return the state of the handlers, and its reason. See ``Client.worker_status``."""
+        return self._client.worker_status
 
     @like_method(Client.run)
     def run(self, *, grace: Duration = 30.0, signals: bool = True, **options: Any) -> None:

@@ -19,6 +19,7 @@ from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.parameters import method_like_function
 from holdfast.client.model.times import Duration, seconds_of, to_wait
+from holdfast.common.worker_states import WorkerStatus
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
@@ -202,14 +203,14 @@ class MemberCalls(Calls):
         """Register a handler of ``holdfast.subscriber``, or a module's handlers, to be called by ``run``.
 
         A module's handlers are those that it defines at its top level. A package also has the handlers that
-        it imports from its own modules.
+        it imports from its own modules. A warning names each handler of the module that is left out.
 
         A function that is defined again for the same group, as in a notebook, replaces its earlier version.
 
         Raises:
             InvalidArgumentError: there is no handler, or this client cannot call it.
         """
-        for each in handlers_in(handler):
+        for each in handlers_in(handler, self._host.handlers):
             if each is handler or each not in self._host.handlers:
                 self._host.add(each)
 
@@ -220,11 +221,16 @@ class MemberCalls(Calls):
 
     @property
     def ready(self) -> bool:
-        """Tell whether all handlers have joined their groups. Any thread may ask, and no broker is called.
+        """Tell whether all handlers can begin calls. Any thread may ask, and no broker is called.
 
-        It is False before ``run``, while a handler waits for a topic or for the brokers, and after ``stop``.
+        It is False before ``run``, while a fault keeps a handler's calls from beginning, and after ``stop``.
         """
-        return self._host.ready
+        return self.worker_status.state.is_ready
+
+    @property
+    def worker_status(self) -> WorkerStatus:
+        """Return the state of the handlers, and its reason. Any thread may ask, and no broker is called."""
+        return self._host.status
 
     async def run(
         self,

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -17,6 +19,7 @@ from holdfast.client.handlers.shared_member import combine, replaces
 from holdfast.client.handlers.signals import catching, sparing_lifespan
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler
+from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
@@ -24,6 +27,11 @@ from holdfast.errors import (
 from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
+
+#: A worker whose event loop does not turn for this many seconds is stuck.
+_BLOCKED_SECONDS = 5.0
+#: A stopped worker has this many seconds after the grace to leave its groups and to close its lifespan.
+_CLOSING_SECONDS = 60.0
 
 
 async def failure_of(runner: Runner) -> BaseException | None:
@@ -35,6 +43,15 @@ async def failure_of(runner: Runner) -> BaseException | None:
     except BaseException as error:  # noqa: BLE001  (raised by ``HandlerHost.run``)
         return error
     return None
+
+
+def status_of(runners: Iterable[Runner]) -> WorkerStatus:
+    """Return the status of the runner that is furthest from working."""
+    statuses = {runner.status: runner.handler.name for runner in runners}
+    if not statuses:
+        return WorkerStatus(WorkerState.STARTING)
+    worst = max(statuses, key=lambda status: list(WorkerState).index(status.state))
+    return worst._replace(reason=worst.reason and f"handler {statuses[worst]}: {worst.reason}")
 
 
 def member_ids(member_id: str | None, groups: Iterable[str]) -> Iterator[str | None]:
@@ -63,6 +80,10 @@ class HandlerHost:
         #: A handler was replaced, so the runners end and start again.
         self._restarts = False
         self._grace = 0.0
+        #: The monotonic time by which a worker that has stopped should have exited.
+        self._exit_by: float | None = None
+        self._watch: LoopWatch | None = None
+        self._logged = WorkerState.STARTING
 
     def add(self, handler: Handler[Any, Any]) -> None:
         """Register a handler in place of its earlier definitions. Any thread may call this."""
@@ -72,12 +93,30 @@ class HandlerHost:
         self.handlers[:] = [*kept, handler]
         if has_replaced and self._running and self._loop is not None:
             self._loop.call_soon_threadsafe(self._restart)
+        elif self._runners:
+            logger.warning("handler %s is left out until run() is called again", handler.name)
 
     @property
-    def ready(self) -> bool:
-        """Tell whether every handler is a member of its group. Any thread may ask."""
-        runners = self._runners
-        return bool(runners) and not self._stopped and all(runner.joined for runner in runners)
+    def status(self) -> WorkerStatus:
+        """Tell whether every handler can begin calls, and if not, why. Any thread may ask."""
+        # A lifespan may block the loop for long, to load a model for example, so only handlers count.
+        if self._runners and (watch := self._watch) and watch.blocked_seconds >= _BLOCKED_SECONDS:
+            return WorkerStatus(WorkerState.STUCK, "the event loop is blocked")
+        if self._exit_by is None:
+            return status_of(self._runners)
+        if time.monotonic() > self._exit_by:
+            return WorkerStatus(WorkerState.STUCK, "the handlers have stopped, but the process goes on")
+        return WorkerStatus(WorkerState.STOPPING)
+
+    def _log_state(self) -> None:
+        """Log the state if it has changed. The causes of waiting and resting have warnings of their own."""
+        status = self.status
+        if status.state is not self._logged:
+            self._logged = status.state
+            logger.log(logging.INFO if status.state.is_live else logging.ERROR, "the worker is %s", status)
+
+    def _expect_exit(self, grace: float) -> None:
+        self._exit_by = min(self._exit_by or math.inf, time.monotonic() + grace + _CLOSING_SECONDS)
 
     def _restart(self) -> None:
         self._restarts = bool(self._runners)
@@ -119,18 +158,25 @@ class HandlerHost:
         self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
         self._running, self._stopped, self._signalled = True, False, False
         self._task = asyncio.current_task()
+        self._exit_by, self._logged = None, WorkerState.STARTING
+        self._watch = watch = LoopWatch(self.handlers, self._ack_timeout, self._log_state)
+        watch.start()
         try:
             yield
         finally:
-            self._running = False
+            watch.close()
+            self._running, self._watch = False, None
+            self._expect_exit(0.0)
+
+    def _ack_timeout(self) -> float:
+        return min((runner.ack_timeout for runner in self._runners), default=math.inf)
 
     async def _run(
         self, grace: float, signals: bool, member_id: str | None, static_grace: float | None
     ) -> None:
         undo = ExitStack()
         try:
-            for handler in self.handlers:
-                await self.starter.make_dead_letter_topic(handler.options)
+            await self._make_dead_letter_topics()
             if signals:
                 undo = catching(partial(self.interrupt, grace), self._loop)
             while not self._stopped:
@@ -145,6 +191,15 @@ class HandlerHost:
         finally:
             self._runners = []
             undo.close()
+
+    async def _make_dead_letter_topics(self) -> None:
+        try:
+            for handler in self.handlers:
+                await self.starter.make_dead_letter_topic(handler.options)
+        except HoldfastError as error:
+            # The members wait for the brokers, and make a missing topic when their join is refused.
+            if not error.retriable:
+                raise
 
     def check(self) -> None:
         """Check that the handlers can be run.
@@ -181,6 +236,8 @@ class HandlerHost:
             else:  # The program called ``stop``, often from the running handler, so no warning is needed.
                 logger.info(text, running, grace, "")
         self._stopped = True
+        if self._running:
+            self._expect_exit(grace)
         for runner in self._runners:
             runner.stop(grace)
 
@@ -203,9 +260,6 @@ class HandlerHost:
 
     async def _all(self, grace: float) -> None:
         tasks = [asyncio.ensure_future(failure_of(runner)) for runner in self._runners]
-        runners = tuple(self._runners)
-        watch = LoopWatch(self.handlers, lambda: min(runner.ack_timeout for runner in runners))
-        watch.start()
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             if not self._stopped and not self._restarts:
@@ -213,7 +267,6 @@ class HandlerHost:
                 self.stop(grace)
             await asyncio.wait(tasks)
         finally:
-            watch.close()
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

@@ -2,28 +2,59 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from types import ModuleType
 
-from holdfast.client.handlers.subscriber import AnyHandler, Handler
+from holdfast.client.handlers.subscriber import MADE_AT_IMPORT, AnyHandler, Handler
 from holdfast.errors import InvalidArgumentError
 
 logger = logging.getLogger(__name__)
 
 
-def handlers_in(source: AnyHandler | ModuleType) -> list[AnyHandler]:
-    """Return a single handler, or the handlers of a module. Raise ``InvalidArgumentError`` for none."""
+def handlers_in(source: AnyHandler | ModuleType, included: Collection[AnyHandler] = ()) -> list[AnyHandler]:
+    """Return a single handler, or the handlers of a module. Raise ``InvalidArgumentError`` for none.
+
+    Args:
+        included: the handlers that the worker has already, and that need no warning.
+    """
     if isinstance(source, Handler):
-        return [source]
-    if not isinstance(source, ModuleType):
-        text = f"{source!r} is no handler: decorate it with subscriber(), or pass an imported module"
-    elif found := list(dict.fromkeys(_defined_in(source))):
-        return found
+        found = [source]
+    elif isinstance(source, ModuleType):
+        found = list(dict.fromkeys(_defined_in(source)))
+        _warn_of_left_out(source.__name__, {*found, *included})
     else:
+        text = f"{source!r} is no handler: decorate it with subscriber(), or pass an imported module"
+        raise InvalidArgumentError(text, metadata={"field": "handler"})
+    if not found:
         text = f"module {source.__name__} defines no handler: decorate functions with holdfast.subscriber()"
-    raise InvalidArgumentError(text, metadata={"field": "handler"})
+        raise InvalidArgumentError(text, metadata={"field": "handler"})
+    for each in found:
+        inner = inspect.unwrap(each.function, stop=inspect.iscoroutinefunction)
+        if not each.signature.is_async and inspect.iscoroutinefunction(inner):
+            logger.warning(
+                "handler %s is async, but a decorator without async hides that, so it runs in a thread. "
+                "Unless that decorator runs the coroutine, every call fails: give it an async wrapper",
+                each.name,
+            )
+    return found
+
+
+def _warn_of_left_out(package: str, taken: Collection[AnyHandler]) -> None:
+    for module, (_, made) in list(MADE_AT_IMPORT.items()):
+        if not f"{module}.".startswith(f"{package}."):
+            continue
+        advice = (
+            "Give it a name of its own at the top level, and put subscriber() above all other decorators"
+            if module == package
+            else f"Import it in the package, or include {module} first"
+        )
+        for each in made:
+            if each not in taken:
+                text = "include(%s) leaves out handler %s of group %s. %s"
+                logger.warning(text, package, each.name, each.options.group, advice)
 
 
 def _defined_in(module: ModuleType) -> Iterator[AnyHandler]:

@@ -1,4 +1,4 @@
-"""Warns when a handler blocks the event loop for so long that brokers take its records back."""
+"""Notices a blocked event loop, and names the handler once brokers take its records back."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ from holdfast.client.handlers.subscriber import Handler
 
 logger = logging.getLogger(__name__)
 
-#: The loop is probed this many times per ack timeout.
+#: The loop is probed this many times per ack timeout, and at least once in ``_LONGEST_PAUSE`` seconds.
 _ASKED = 10
+_LONGEST_PAUSE = 1.0
 #: Warnings about one handler are this far apart, because it may block on every record.
 _SILENCE_SECONDS = 60.0
 
@@ -28,10 +29,21 @@ class LoopWatch:
     Args:
         handlers: the handlers that a warning can name.
         limit: gives the seconds after which brokers take back the records of a silent member.
+        after_probe: called in the watching thread each time.
+
+    Attributes:
+        blocked_seconds: how long the loop has not answered.
     """
 
-    def __init__(self, handlers: Iterable[Handler[Any, Any]], limit: Callable[[], float]) -> None:
-        self._names = {code: each.name for each in handlers if (code := _code(each.function)) is not None}
+    def __init__(
+        self,
+        handlers: Iterable[Handler[Any, Any]],
+        limit: Callable[[], float],
+        after_probe: Callable[[], None] = lambda: None,
+    ) -> None:
+        self.blocked_seconds = 0.0
+        self._handlers = handlers
+        self._after_probe = after_probe
         self._limit = limit
         self._loop = asyncio.get_running_loop()
         self._loop_thread = threading.get_ident()
@@ -52,20 +64,20 @@ class LoopWatch:
         self._over.set()
 
     def _watch(self) -> None:
-        unanswered = 0
-        while not self._over.wait(self._limit() / _ASKED):
+        while not self._over.wait(pause := min(self._limit() / _ASKED, _LONGEST_PAUSE)):
             if self._answered:
-                self._answered, unanswered = False, 0
+                self._answered, self.blocked_seconds = False, 0.0
                 self._asked = self._loop.time()
                 try:
                     self._loop.call_soon_threadsafe(self._answer)
                 except RuntimeError:
                     return  # The loop is closed.
-                continue
-            # Probes are counted instead of timed, so that no handler is blamed if the whole process froze.
-            unanswered += 1
-            if unanswered == _ASKED:
-                self._blame()
+            else:
+                # Pauses are added instead of timed, so that no handler is blamed if the whole process froze.
+                self.blocked_seconds += pause
+                if self.blocked_seconds >= self._limit() and not self._blamed:
+                    self._blame()
+            self._after_probe()
 
     def _blame(self) -> None:
         frame = sys._current_frames().get(self._loop_thread)
@@ -86,9 +98,10 @@ class LoopWatch:
 
     def _name(self, innermost: FrameType) -> str:
         """Name the handler in whose call a frame is."""
+        names = {_code(each.function): each.name for each in self._handlers}
         frame: FrameType | None = innermost
         while frame is not None:
-            name = self._names.get(frame.f_code)
+            name = names.get(frame.f_code)
             if name is not None:
                 return f"handler {name}"
             frame = frame.f_back
@@ -100,7 +113,7 @@ class LoopWatch:
             seconds = self._loop.time() - self._asked
             logger.warning("%s blocked the event loop for about %.1f s in all", self._blamed, seconds)
             self._blamed = ""
-        self._answered = True
+        self._answered, self.blocked_seconds = True, 0.0
 
 
 def _code(function: Callable[..., Any]) -> CodeType | None:

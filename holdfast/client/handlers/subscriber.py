@@ -6,10 +6,12 @@ import functools
 import inspect
 import logging
 import math
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
+from types import CodeType
 from typing import Any, Generic, Literal, ParamSpec, TypeAlias, TypeVar
 
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
@@ -346,6 +348,22 @@ class Handler(Generic[P, R]):
 
 AnyHandler: TypeAlias = Handler[Any, Any]
 
+#: For each module's name, its code and the handlers for no client that its latest import made.
+MADE_AT_IMPORT: dict[str, tuple[CodeType, list[AnyHandler]]] = {}
+
+
+def _note_made(handler: AnyHandler) -> None:
+    """Remember a handler that a module's top level or a class body made, so that ``include`` can miss it."""
+    frame = sys._getframe(2)
+    while frame.f_code.co_name != "<module>":
+        if frame.f_code.co_flags & inspect.CO_OPTIMIZED or frame.f_back is None:
+            return  # A function may make any number of handlers, and its caller gets them.
+        frame = frame.f_back
+    module = frame.f_globals.get("__name__", "")
+    if module not in MADE_AT_IMPORT or MADE_AT_IMPORT[module][0] is not frame.f_code:
+        MADE_AT_IMPORT[module] = frame.f_code, []
+    MADE_AT_IMPORT[module][1].append(handler)
+
 
 @dataclass(frozen=True, slots=True)
 class Subscribe:
@@ -358,6 +376,8 @@ class Subscribe:
         handler = Handler(function, self.options)
         if self.on_made is not None:
             self.on_made(handler)
+        else:
+            _note_made(handler)
         return handler
 
     def then(self, call: Callable[[Handler[Any, Any]], object]) -> Subscribe:

@@ -3,8 +3,10 @@
 import asyncio
 import json
 import re
+import socket
 import sys
 from contextlib import AsyncExitStack, asynccontextmanager
+from unittest.mock import AsyncMock, MagicMock
 
 import httpx
 import pytest
@@ -12,8 +14,11 @@ import pytest
 import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.actions import worker_probes
+from holdfast.cli.actions.worker_start import WorkerStart
 from holdfast.cli.run import run
+from holdfast.client.transport.connection import Connection
 from holdfast.common.members import Address
+from holdfast.errors import TlsError, UnauthenticatedError, UnavailableError
 from holdfast.testing import embedded_broker
 from tests.support.waiting import eventually
 
@@ -119,12 +124,60 @@ async def test_a_factorys_worker_is_ready_only_while_all_handlers_are_in_their_g
     assert "resources closed" in log.read_text()
 
 
-async def test_a_blocked_event_loop_is_not_alive(monkeypatch):
-    monkeypatch.setattr(worker_probes, "_BLOCKED_SECONDS", 0)
-    address = Address("127.0.0.1", free_ports(1)[0])
-    with worker_probes.serve_probes(address, lambda: True, asyncio.get_running_loop()):
-        # This call itself blocks the loop.
-        assert httpx.get(f"http://{address}/healthz", trust_env=False).status_code == 503
+@pytest.mark.parametrize("state", list(holdfast.WorkerState))
+def test_the_probes_follow_the_state(state, monkeypatch):
+    monkeypatch.setattr(worker_probes, "text_server", lambda _, answer: answers.append(answer) or MagicMock())
+    answers = []
+    with worker_probes.serve_probes(Address("127.0.0.1", 0), lambda: holdfast.WorkerStatus(state, "why")):
+        failure = 503, f"{state.name.lower()}: why\n".encode()
+        assert answers[0]("/healthz") == (failure if state.name == "STUCK" else (200, b"ok\n"))
+        assert answers[0]("/readyz") == ((200, b"ok\n") if state.name in ("WORKING", "RESTING") else failure)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6")
+def test_probes_without_a_host_listen_on_both_versions_of_ip():
+    status = holdfast.WorkerStatus(holdfast.WorkerState.WORKING)
+    with worker_probes.serve_probes(worker_probes.parse_health(":0"), lambda: status) as port:
+        for host in ("127.0.0.1", "[::1]"):
+            assert httpx.get(f"http://{host}:{port}/healthz", trust_env=False).status_code == 200
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("brokers_come", [True, False])
+@pytest.mark.parametrize("client", ["connect({})", "connect_sync({})", "connect_sync({}, lazy=True)"])
+async def test_a_worker_waits_for_absent_brokers_and_says_why(tmp_path, client, brokers_come):
+    log, (port, health) = tmp_path / "log", free_ports(2, run=4)
+    client = client.format(f"'127.0.0.1:{port}', connect_timeout=0.5")
+    (tmp_path / "app.py").write_text(APP.replace("{connect}({address!r})", client))
+    with log.open("w") as output:
+        command = [sys.executable, "-m", "holdfast.cli", "run", "app:bus", "--json", "--health"]
+        process = await asyncio.create_subprocess_exec(
+            *command, f"127.0.0.1:{health}", cwd=tmp_path, stderr=output
+        )
+    async with AsyncExitStack() as stack, httpx.AsyncClient(trust_env=False) as http:
+        try:
+            await eventually(log.read_text, lambda text: '"the worker is waiting: no broker answers' in text)
+            live, ready = [await http.get(f"http://127.0.0.1:{health}/{x}") for x in ("healthz", "readyz")]
+            assert (live.status_code, ready.status_code) == (200, 503)
+            assert ready.text.startswith("waiting: no broker answers")
+            if brokers_come:
+                broker = embedded_broker(tmp_path / "data", {"listen": f"127.0.0.1:{port}"})
+                async with holdfast.connect(await stack.enter_async_context(broker)) as bus:
+                    await bus.create_topic("orders")
+                    await bus.publish("orders", "first")
+                await eventually(log.read_text, lambda text: "version 1 got first" in text)
+        finally:
+            process.terminate()
+            await process.wait()
+    assert process.returncode == 0, log.read_text()
+
+
+@pytest.mark.parametrize("error", [UnauthenticatedError, TlsError])
+async def test_refused_credentials_end_the_wait(error, monkeypatch):
+    monkeypatch.setattr(Connection, "start", AsyncMock(side_effect=[UnavailableError("away"), error("no")]))
+    with WorkerStart(None) as start, start.waiting_for_brokers(), pytest.raises(error):
+        await holdfast.connect("127.0.0.1:1").start()
 
 
 @pytest.mark.parametrize(

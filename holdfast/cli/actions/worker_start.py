@@ -1,0 +1,79 @@
+"""Carries a worker through its start: waits for absent brokers, and answers the probes meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import holdfast
+from holdfast.cli.actions.worker_probes import serve_probes
+from holdfast.common.log_limit import LogLimit
+from holdfast.common.members import Address
+from holdfast.common.opening import OPENER, Attempt
+from holdfast.common.worker_states import WorkerState, WorkerStatus
+from holdfast.errors import UnavailableError
+from holdfast.text.plain_text import plain
+
+logger = logging.getLogger("holdfast.run")
+
+
+class WorkerStart(ExitStack):
+    """Holds a worker's probes until the block ends.
+
+    Attributes:
+        bus: the worker's client, once it is open. From then on the probes ask the client.
+    """
+
+    def __init__(self, health: Address | None) -> None:
+        super().__init__()
+        self.bus: holdfast.Client | holdfast.SyncClient | None = None
+        self._health = health
+        self._port: int | None = None
+        self._status = WorkerStatus(WorkerState.STARTING)
+
+    def serve(self) -> int | None:
+        """Serve the probes if they are wanted and not served yet, and return their port."""
+        if self._health is not None and self._port is None:
+            probes = serve_probes(self._health, lambda: self.bus.worker_status if self.bus else self._status)
+            self._port = self.enter_context(probes)
+        return self._port
+
+    @contextmanager
+    def waiting_for_brokers(self) -> Iterator[None]:
+        """Make the clients that open in this block wait for brokers, and let SIGTERM end the process."""
+
+        def leave(*_: object) -> None:
+            sys.exit(0)
+
+        # The first process of a container ignores a signal for which it has no handler.
+        before, token = signal.signal(signal.SIGTERM, leave), OPENER.set(self._open)
+        try:
+            yield
+        finally:
+            OPENER.reset(token)
+            if signal.getsignal(signal.SIGTERM) is leave:  # The program may have set its own handler.
+                signal.signal(signal.SIGTERM, before)
+
+    async def _open(self, attempt: Attempt) -> Any:
+        # The probes start no earlier, because gevent's patches in the program's import would break them.
+        self.serve()
+        warnings = LogLimit(1)
+        while True:
+            try:
+                connection = await attempt()
+            except UnavailableError as error:
+                if not error.retriable:
+                    raise
+                self._status = WorkerStatus(WorkerState.WAITING, plain(error.message))
+                if warnings.allows(time.monotonic()):
+                    logger.warning("the worker is %s", self._status)
+                await asyncio.sleep(error.retry_after_ms / 1000)
+            else:
+                self._status = WorkerStatus(WorkerState.STARTING)
+                return connection

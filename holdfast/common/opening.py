@@ -1,0 +1,13 @@
+"""Lets ``holdfast run`` wait for brokers wherever a program opens its client, even during its import."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from typing import Any, TypeAlias
+
+#: Makes one attempt to reach a broker, and returns the connection.
+Attempt: TypeAlias = Callable[[], Awaitable[Any]]
+
+#: A client that opens passes its attempt to this function. By default it makes one attempt.
+OPENER: ContextVar[Callable[[Attempt], Awaitable[Any]]] = ContextVar("opener", default=lambda once: once())
