@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class WorkerState(Enum):
-    """Says whether a worker can begin calls. A worker has the last state that any of its handlers has.
+    """Says whether a worker can begin calls. If its handlers differ, the later state counts.
 
     Attributes:
         is_live: a restart would not help, so `/healthz` answers 200.

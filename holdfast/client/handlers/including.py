@@ -25,11 +25,11 @@ def handlers_in(source: AnyHandler | ModuleType, included: Collection[AnyHandler
     elif isinstance(source, ModuleType):
         found = list(dict.fromkeys(_defined_in(source)))
         _warn_of_left_out(source.__name__, {*found, *included})
-    else:
-        text = f"{source!r} is no handler: decorate it with subscriber(), or pass an imported module"
-        raise InvalidArgumentError(text, metadata={"field": "handler"})
-    if not found:
         text = f"module {source.__name__} defines no handler: decorate functions with holdfast.subscriber()"
+    else:
+        found = []
+        text = f"{source!r} is no handler: decorate it with subscriber(), or pass an imported module"
+    if not found:
         raise InvalidArgumentError(text, metadata={"field": "handler"})
     for each in found:
         inner = inspect.unwrap(each.function, stop=inspect.iscoroutinefunction)

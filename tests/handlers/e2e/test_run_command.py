@@ -169,7 +169,7 @@ async def test_a_worker_waits_for_absent_brokers_and_says_why(tmp_path, client, 
                 await eventually(log.read_text, lambda text: "version 1 got first" in text)
         finally:
             process.terminate()
-            await process.wait()
+            await eventually(lambda: process.returncode is not None, explain=log.read_text)
     assert process.returncode == 0, log.read_text()
 
 
