@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
@@ -14,7 +15,8 @@ def _client_ignores_history() -> AbstractContextManager[None]:
 
 
 def _old_acks_count() -> AbstractContextManager[None]:
-    return replaced(InFlightRecords, "number_of", lambda self, *_: self._number + 1)
+    """Take every record for one of a delivery later than all that are known."""
+    return replaced(InFlightRecords, "number_of", lambda *_: sys.maxsize)
 
 
 PLANTED = (
