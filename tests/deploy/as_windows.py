@@ -17,7 +17,6 @@ import lmdb  # noqa: F401  (it must see the real platform)
 
 import holdfast.cli
 from holdfast.certificates import files
-from holdfast.client.blocking import loop_thread
 from holdfast.common import flushing, ownership, portability
 
 MSVCRT_MODES = {
@@ -55,7 +54,7 @@ class WindowsSys:
 
 
 # Only Holdfast is told the platform: the standard library would look for modules of the real Windows.
-for module in (holdfast.cli, flushing, ownership, portability, files, loop_thread):
+for module in (holdfast.cli, flushing, ownership, portability, files):
     module.sys = WindowsSys()
 sys.modules.update(dict.fromkeys(("fcntl", "resource", "uvloop", "pwd", "grp", "termios")))
 sys.modules["msvcrt"] = SimpleNamespace(locking=locking, **MSVCRT_MODES)

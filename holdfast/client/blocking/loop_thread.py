@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, wait
+from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 from holdfast.client.process.green_threads import uses_gevent
@@ -14,7 +14,8 @@ from holdfast.errors import ClosedError
 
 _T = TypeVar("_T")
 
-#: On Windows no signal interrupts a wait for a lock, so a wait there ends this often to let Ctrl-C through.
+#: A wait ends this often, so that the handlers of signals run. A signal does not interrupt a wait for a lock
+#: on Windows, nor anywhere if it reaches another thread or comes just before the wait.
 _SIGNALS_S = 0.1
 
 
@@ -59,9 +60,9 @@ class LoopThread:
                 raise ClosedError("the client's thread has stopped, or would wait for itself")
             future = asyncio.run_coroutine_threadsafe(_outcome(work), self._loop)
         try:
-            if sys.platform == "win32":
-                while not future.done():
-                    wait([future], _SIGNALS_S)
+            while not future.done():
+                with suppress(TimeoutError):
+                    future.exception(_SIGNALS_S)
             result, end = future.result()
         except CancelledError:
             if self.running:

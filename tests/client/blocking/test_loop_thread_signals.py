@@ -1,0 +1,26 @@
+"""A blocking call lets the handlers of signals run."""
+
+import asyncio
+import signal
+import threading
+
+import pytest
+
+from holdfast.client.blocking.loop_thread import LoopThread
+
+
+@pytest.mark.skipif(not hasattr(signal, "pthread_kill"), reason="needs POSIX signals")
+def test_a_signal_that_does_not_wake_the_main_thread_is_handled_during_a_call():
+    thread, handled = LoopThread(), asyncio.Event()
+
+    async def work():
+        await asyncio.sleep(0.02)  # The main thread begins to wait.
+        signal.pthread_kill(threading.get_ident(), signal.SIGUSR1)
+        await asyncio.wait_for(handled.wait(), 5)
+
+    before = signal.signal(signal.SIGUSR1, lambda *_: thread.call(handled.set))
+    try:
+        thread.run(work())
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+        thread.stop()
