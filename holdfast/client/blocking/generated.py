@@ -1518,7 +1518,7 @@ class BlockingCalls:
             extensions: for each token, the seconds from now at which its lease is to end.
 
         Raises:
-            InvalidArgumentError: a limit is exceeded; nothing was settled.
+            InvalidArgumentError: an argument is wrong, or a limit is exceeded; nothing was settled.
         """
         return self._inner.run(self._client.settle(acks, nacks=nacks, extensions=extensions, timeout=timeout))
 

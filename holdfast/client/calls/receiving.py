@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping
+from typing import TypeVar
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.groups import GroupDefinition, to_definition
@@ -17,6 +18,8 @@ from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
 
 _RECEIVE: Method[bus_pb2.ReceiveRequest, bus_pb2.ReceiveResponse] = Method(
     "EventBus", "Receive", bus_pb2.ReceiveResponse
@@ -102,18 +105,36 @@ class ReceiveCalls(Calls):
             extensions: for each token, the seconds from now at which its lease is to end.
 
         Raises:
-            InvalidArgumentError: a limit is exceeded; nothing was settled.
+            InvalidArgumentError: an argument is wrong, or a limit is exceeded; nothing was settled.
         """
         request = _to_settle(acks, nacks)
+        if extensions and (
+            not isinstance(extensions, Mapping) or not all(isinstance(key, str) for key in extensions)
+        ):
+            text = "extensions must map tokens to durations, as in {received.token: 30}"
+            raise InvalidArgumentError(text, metadata={"field": "extensions"})
         for token, duration in (extensions or {}).items():
             request.extensions.add(token=token, by_ms=to_ms(duration, "extensions"))
         return _refused(await self._connected.call(_SETTLE, request, timeout))
 
 
 def _to_settle(acks: Iterable[str], nacks: Iterable[Nack]) -> bus_pb2.SettleRequest:
-    if isinstance(acks, str):
-        raise InvalidArgumentError("acks must be a list of tokens, not one", metadata={"field": "acks"})
-    return bus_pb2.SettleRequest(acks=list(acks), nacks=[to_failed(nack) for nack in nacks])
+    tokens = _listed(acks, str, "acks", "tokens, such as received.token")
+    failed = _listed(nacks, Nack, "nacks", "Nack objects, such as Nack(received.token)")
+    _listed([nack.token for nack in failed], str, "nacks", "Nack objects with tokens, such as received.token")
+    return bus_pb2.SettleRequest(acks=tokens, nacks=[to_failed(nack) for nack in failed])
+
+
+def _listed(given: Iterable[_T], kind: type[_T], field: str, wanted: str) -> list[_T]:
+    """Return the items of an argument, or raise ``InvalidArgumentError`` if one is not of this type."""
+    if isinstance(given, str) or not isinstance(given, Iterable):
+        wrong = f"one {type(given).__name__}"
+    else:
+        items = list(given)
+        wrong = next((type(item).__name__ for item in items if not isinstance(item, kind)), "")
+        if not wrong:
+            return items
+    raise InvalidArgumentError(f"{field} must hold {wanted}, not {wrong}", metadata={"field": field})
 
 
 def _refused(answer: bus_pb2.SettleResponse) -> dict[str, HoldfastError]:
