@@ -19,6 +19,7 @@ import grpc
 from holdfast.client.client import Client
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import BatchAck
+from holdfast.client.publishing.batches import TURNS
 from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH, Endpoint
 from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
 from holdfast.client.transport.tasks import settle
@@ -186,14 +187,16 @@ class Appender:
         acks += [BatchAck(self._topic, ack.partition, ack.base_offset, ack.count) for ack in response.acks]
 
     def _spread(self, records: Sequence[NewRecord]) -> Groups:
-        """The records of each partition; those without a key stay together.
+        """Return the records of each partition. Those without a key are cut into runs, which take turns.
 
         Raises:
             UnknownPartitionError: there is no such partition.
         """
-        keyless = next(self._turns) % self._partitions
+        run = -(-len(records) // min(self._partitions, TURNS))
         groups: Groups = {}
-        for record in records:
+        for number, record in enumerate(records):
+            if number % run == 0:
+                keyless = next(self._turns) % self._partitions
             partition = record.partition if record.partition is not None else self._partition
             if partition is None:
                 partition = partition_for(record.key, self._partitions) if record.key else keyless

@@ -229,7 +229,8 @@ class Client(
 
         Raises:
             InvalidArgumentError: an argument has the wrong type, or a value has no form in JSON.
-            RecordTooLargeError: the record exceeds the topic's limit.
+            RecordTooLargeError: the record exceeds a limit that the client has just read. Otherwise, the
+                brokers refuse such a record.
             ClosedError: the client is not open.
             FailedPreconditionError: the client was opened in another event loop; nothing is stored.
         """

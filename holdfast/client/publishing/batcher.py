@@ -50,6 +50,9 @@ MAX_RECORDS = 4096
 #: acknowledgement are then small in comparison.
 _WELL_FILLED = 64 << 10
 
+#: The client refuses a record by a topic's limit only if the brokers named that limit within this time.
+_LIMIT_SECONDS = 1.0
+
 _hash_key = xxhash.xxh64_intdigest
 
 #: Picks the entries at certain indexes from a list of values, keys or times.
@@ -64,6 +67,7 @@ class Batcher(Settlement):
     Args:
         on_work: called with a topic that had nothing to send and now has; sets ``armed``.
         on_full: called with a topic that has a full batch.
+        on_doubt: called with a topic whose cached limit is old, and would refuse a record.
         on_lost: called with the error of failed records that no caller awaits.
         priority: the wire value for all requests. With 0, each topic's own priority applies.
         on_settled: see ``Settlement``.
@@ -82,6 +86,7 @@ class Batcher(Settlement):
         on_work: Callable[[TopicQueue], None],
         on_full: Callable[[TopicQueue], None],
         on_lost: Callable[[HoldfastError], None],
+        on_doubt: Callable[[TopicQueue], None] = lambda _: None,
         priority: int = 0,
         on_settled: OnSettled | None = None,
         traced: bool = False,
@@ -97,6 +102,7 @@ class Batcher(Settlement):
         self._now = now
         self._on_work = on_work
         self._on_full = on_full
+        self._on_doubt = on_doubt
         self._numbers = 0
         #: The next request is the first one after a refusal, in the same stream.
         self.resumes = False
@@ -129,7 +135,7 @@ class Batcher(Settlement):
 
         Raises:
             OverloadedError: ``max_buffered_bytes`` are waiting already.
-            RecordTooLargeError: the record exceeds the topic's known limit.
+            RecordTooLargeError: the record exceeds a limit that the brokers have just named.
         """
         topic = self.topics.get(name) or self.topic(name)
         size = len(value) + len(key) + RECORD_OVERHEAD
@@ -141,8 +147,16 @@ class Batcher(Settlement):
         if buffer.used + size > buffer.capacity:
             buffer.check(size, name)
         if size > _MAX_RECORD_BYTES or 0 < topic.max_record_bytes < size - RECORD_OVERHEAD:
-            raise _too_large(size - RECORD_OVERHEAD, topic)
-        queue = topic.queues[_hash_key(key) % topic.partitions] if key and topic.partitions else topic.sticky
+            if size > _MAX_RECORD_BYTES or self._now() < topic.looked_up + _LIMIT_SECONDS:
+                raise _too_large(size - RECORD_OVERHEAD, topic)
+            self._on_doubt(topic)  # The limit may have been raised, so the brokers judge this record.
+        if key:
+            queue = topic.queues[_hash_key(key) % topic.partitions] if topic.partitions else topic.sticky
+        else:
+            if topic.keyless >= topic.turn_ends:
+                topic.move_sticky()
+            topic.keyless += 1
+            queue = topic.sticky
         batch = queue.open
         if (
             batch is None
@@ -175,7 +189,7 @@ class Batcher(Settlement):
             queue.close()
             self._on_full(topic)
             if queue is topic.sticky:
-                self._move_sticky(topic)
+                topic.move_sticky()
                 if not keyed:
                     queue = topic.sticky
         batch = queue.open
@@ -209,7 +223,7 @@ class Batcher(Settlement):
         """
         overhead = RECORD_OVERHEAD + (_size_of(headers) if headers else 0)
         if keys is None:
-            step = self._fitting(_average(values))
+            step = min(self._fitting(_average(values)), _share(topic, len(values)))
             for start in range(0, len(values), step):
                 cut = slice(start, start + step)
                 part = values[cut]
@@ -219,13 +233,13 @@ class Batcher(Settlement):
                 no_keys = [b""] * len(part)
                 self._take(queue, part, no_keys, times[cut], size, headers, timeout, delivery, at + start)
                 queue.close()
-                self._move_sticky(topic)
+                topic.move_sticky()
             self._alert(topic, full=True)
             return
         full = False
         same_time = times.count(times[0]) == len(times)
         with CollectorPause():
-            for number, all_rows in _spread(keys, topic.partitions, topic.sticky.number).items():
+            for number, all_rows in _spread(keys, topic).items():
                 queue = topic.queues[number]
                 for rows, pick, part, value_bytes in self._pieces(values, all_rows):
                     part_keys = pick(keys)
@@ -298,9 +312,10 @@ class Batcher(Settlement):
     def route(self, topic: TopicQueue, partitions: int, max_record_bytes: int) -> None:
         """Create a topic's partition queues, and move the records that waited for the lookup into them."""
         topic.partitions = partitions
-        topic.max_record_bytes = max_record_bytes
+        topic.max_record_bytes, topic.looked_up = max_record_bytes, self._now()
         topic.queues = [PartitionQueue(topic, number) for number in range(partitions)]
         topic.sticky = topic.queues[self._producer_id % partitions]
+        topic.begin_turn()
         for batch in self._take_unrouted(topic):
             self._reroute(topic, batch)
 
@@ -409,7 +424,7 @@ class Batcher(Settlement):
                     return None
                 queue.close()
                 if queue.topic.sticky is queue:
-                    self._move_sticky(queue.topic)
+                    queue.topic.move_sticky()
             queue.join_epoch()
             batch = queue.waiting[0]
             if batch.data:
@@ -462,9 +477,11 @@ class Batcher(Settlement):
         self.resumes = False
         return b"".join(parts)
 
-    def _move_sticky(self, topic: TopicQueue) -> None:
-        if topic.queues:
-            topic.sticky = topic.queues[(topic.sticky.number + 1) % topic.partitions]
+    def cool_down(self) -> None:
+        """Halve the counts of recent records without a key, so that turns shorten when traffic falls."""
+        for topic in self.topics.values():
+            topic.keyless //= 2
+            topic.begin_turn()
 
 
 def _size_of(headers: Headers) -> int:
@@ -478,11 +495,24 @@ def _average(values: Sequence[bytes]) -> int:
     return sum(map(len, values)) // len(values) + RECORD_OVERHEAD
 
 
-def _spread(keys: Sequence[bytes], partitions: int, keyless: int) -> dict[int, list[int]]:
+def _share(topic: TopicQueue, count: int) -> int:
+    """Count a call's records without a key, and return how many of them each partition gets in its turn."""
+    topic.keyless += count
+    topic.begin_turn()
+    return max(topic.turn_ends - topic.keyless, -(-count // topic.partitions))
+
+
+def _spread(keys: Sequence[bytes], topic: TopicQueue) -> dict[int, list[int]]:
     """Return the ascending indexes of each partition's records."""
     rows: defaultdict[int, list[int]] = defaultdict(list)
+    partitions = topic.partitions
     for index, key in enumerate(keys):
-        rows[_hash_key(key) % partitions if key else keyless].append(index)
+        rows[_hash_key(key) % partitions if key else -1].append(index)
+    if keyless := rows.pop(-1, None):
+        step = _share(topic, len(keyless))
+        for start in range(0, len(keyless), step):
+            rows[topic.sticky.number] = sorted(rows[topic.sticky.number] + keyless[start : start + step])
+            topic.move_sticky()
     return rows
 
 

@@ -19,6 +19,8 @@ from holdfast.v1 import bus_pb2
 
 #: The approximate bytes that a buffered record needs in addition to its key and value.
 RECORD_OVERHEAD = 64
+#: The recent records without a key are spread over about this many turns.
+TURNS = 16
 
 _make_ack = partial(tuple.__new__, Ack)
 _PLACE = itemgetter(0)
@@ -391,13 +393,16 @@ class TopicQueue:
         "epoch",
         "hurried",
         "in_flight",
+        "keyless",
         "left_over",
+        "looked_up",
         "max_record_bytes",
         "name",
         "partitions",
         "pending",
         "queues",
         "sticky",
+        "turn_ends",
         "unrouted",
     )
 
@@ -407,10 +412,15 @@ class TopicQueue:
         self.epoch = epoch
         self.partitions = 0
         self.max_record_bytes = 0
+        #: The time at which the brokers named that limit.
+        self.looked_up = 0.0
         self.queues: list[PartitionQueue] = []
         self.unrouted = PartitionQueue(self, -1)
-        #: Records without a key go to this queue until its open batch is closed.
+        #: Records without a key go to this queue until its open batch is closed, or its turn ends.
         self.sticky = self.unrouted
+        #: The number of recent records without a key, and the number at which the turn ends.
+        self.keyless = 0
+        self.turn_ends = 1
         #: The number of requests in flight.
         self.in_flight = 0
         #: Queues that hold something to send, oldest first.
@@ -423,6 +433,16 @@ class TopicQueue:
         self.due = False
         #: The number of partitions whose batches were ready, but too many for the last request.
         self.left_over = 0
+
+    def begin_turn(self) -> None:
+        """Begin the turn of the sticky queue. Turns are short, but grow with the traffic to fill batches."""
+        self.turn_ends = self.keyless + 1 + self.keyless // TURNS
+
+    def move_sticky(self) -> None:
+        """Give the turn to the next partition."""
+        if self.queues:
+            self.sticky = self.queues[(self.sticky.number + 1) % self.partitions]
+        self.begin_turn()
 
     def all_queues(self) -> Iterator[PartitionQueue]:
         yield self.unrouted

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
@@ -106,6 +106,7 @@ class Producer:
             on_work=self._on_work,
             on_full=self._hurry,
             on_lost=self._on_lost,
+            on_doubt=self._doubt_limit,
             priority=lane.priority,
             on_settled=None if self._metrics is None else partial(self._measure, self._metrics),
             traced=self._spans.traces,
@@ -114,6 +115,8 @@ class Producer:
         self._fails_at_once = options.when_refused == "fail"
         self._expiry = Expiry(self._loop)
         self._lookups: dict[str, asyncio.Task[None]] = {}
+        #: The task that asks for a topic's limit again. No record waits for it.
+        self._refreshing: asyncio.Task[None] | None = None
         self._lost: HoldfastError | None = None
         self._sending = False
         #: This timer resumes the stream after a refusal.
@@ -322,10 +325,7 @@ class Producer:
     async def abort(self, error: HoldfastError) -> None:
         """Stop at once, and fail all unsettled records with ``error``."""
         self._closed = True
-        tasks = [*self._lookups.values()]
-        if self._runner is not None:
-            tasks.append(self._runner)
-        await cancel(tasks)
+        await cancel([*self._lookups.values(), *filter(None, (self._runner, self._refreshing))])
         self._batcher.fail_all(error)
         self._expiry.close()
         if self._ticker is not None:
@@ -402,6 +402,7 @@ class Producer:
         now = self._loop.time()
         self._batcher.expire(now, self._buffer.last_failure)
         self._batcher.close_older(now, _TICK_SECONDS)
+        self._batcher.cool_down()
         self._spans.refill()
         for topic in list(self._batcher.topics.values()):
             if topic.pending:
@@ -468,6 +469,15 @@ class Producer:
                 lookup.add_done_callback(_heard)
         topic.due = True
         self._hurry(topic)
+
+    def _doubt_limit(self, topic: TopicQueue) -> None:
+        if self._refreshing is None or self._refreshing.done():
+            self._refreshing = self._loop.create_task(self._refresh_limit(topic))
+
+    async def _refresh_limit(self, topic: TopicQueue) -> None:
+        with suppress(HoldfastError):  # The record's own publish reports the error.
+            found = await self._lanes.look_up(topic.name, self._timeout)
+            topic.max_record_bytes, topic.looked_up = found.limits.max_record_bytes, self._loop.time()
 
     # -- the stream ------------------------------------------------------------------------
 

@@ -1,0 +1,28 @@
+"""A client does not refuse a record by a limit that may have changed."""
+
+from __future__ import annotations
+
+import pytest
+
+from holdfast.client.transport.endpoint import UPDATE_TOPIC
+from holdfast.errors import RecordTooLargeError
+from holdfast.v1 import topics_pb2
+from tests.support.waiting import eventually
+
+
+async def test_a_raised_limit_reaches_a_running_client(client, test):
+    await client.create_topic("reports", partitions=1, max_record_bytes=100)
+    await client.publish("reports", b"first")
+    cached = client._session.producers.of("reports")._batcher.topics["reports"]
+    # The client must not notice the change, as if an operator had made it.
+    raised = topics_pb2.UpdateTopicRequest(name="reports", limits={"max_record_bytes": 900})
+    await client._connected.call(UPDATE_TOPIC, raised)
+    cached.looked_up -= 1
+
+    values = [b"x" * 200, b"x" * 1000, b"last"]
+    fits, too_large, last = [client.publish("reports", value) for value in values]
+
+    with pytest.raises(RecordTooLargeError):
+        await too_large
+    assert [(await fits).offset, (await last).offset] == [1, 2]
+    await eventually(lambda: cached.max_record_bytes == 900)
