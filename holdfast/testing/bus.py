@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass, replace
@@ -62,7 +61,7 @@ from holdfast.records import decode_batch
 from holdfast.rpc.services.groups.dead_letters import to_message
 from holdfast.rpc.services.publish.transact import written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
-from holdfast.testing.clock import EPOCH, VirtualClock
+from holdfast.testing.clock import EPOCH, VirtualClock, keep_loop_running
 from holdfast.testing.member import LocalLink, LocalRunner
 from holdfast.testing.scratch import set_up
 from holdfast.testing.services import MOMENT, LocalNode
@@ -184,6 +183,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         if self._open is not None:
             raise ClosedError("a TestBus is used once; make another one")
         self._open = True
+        keep_loop_running()
         if self._setup is not None:
             await set_up(self._node, self.clock, Path(self._setup))
         for handler in self._pending.values():
@@ -544,16 +544,17 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     async def _quiet(self) -> bool:
         """Let everything happen that can at this time; False: nothing did."""
         some, still, before = False, 0, self._at_work()
-        since = time.monotonic()
+        now = asyncio.get_running_loop().time
+        since = now()
         for _ in range(_STEPS):
             self._raise_failures()
             by_jobs = await self._node.run_jobs()
             at_work = self._at_work()
             if self._turn() or by_jobs or at_work != before:
-                some, still, since, before = True, 0, time.monotonic(), at_work
+                some, still, since, before = True, 0, now(), at_work
             elif not at_work and still >= _TURNS and not self._publishing(since):
                 return some
-            elif at_work and time.monotonic() - since >= self._patience:
+            elif at_work and now() - since >= self._patience:
                 self._left_alone |= at_work
                 logger.warning(
                     "continuing without %d calls that do not end within %g s", len(at_work), self._patience
@@ -564,7 +565,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     def _publishing(self, since: float) -> bool:
         """Whether records of the program's own client are on their way to the broker, and may get there."""
-        patient = time.monotonic() - since < self._patience
+        patient = asyncio.get_running_loop().time() - since < self._patience
         return self._stand_in.publishing and patient
 
     def _turn(self) -> bool:

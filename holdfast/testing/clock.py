@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
+import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -13,11 +15,35 @@ from typing import Any
 
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.times import Duration, seconds_of, to_us
+from holdfast.errors import FailedPreconditionError
 
 #: When it is, in a test that does not say.
 EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _UNIX = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def keep_loop_running() -> None:
+    """Give the running event loop a clock that freezegun cannot stop, as its option ``real_asyncio`` does.
+
+    With a frozen clock, no timer of the loop would ever fire. The loop keeps the new clock, because a change
+    back would make its time jump.
+    """
+    loop, freezegun = asyncio.get_running_loop(), sys.modules.get("freezegun.api")
+    # Other loops, such as uvloop's, do not read Python's clock.
+    if freezegun and type(loop).time is asyncio.BaseEventLoop.time and "time" not in vars(loop):
+        real, offset = freezegun.real_monotonic, loop.time() - freezegun.real_monotonic()
+        vars(loop)["time"] = lambda: real() + offset
+
+
+def require_running_clock() -> None:
+    """Raise ``FailedPreconditionError`` if the clock is frozen, because a real broker would never start."""
+    before = time.monotonic()
+    time.sleep(0.001)
+    if time.monotonic() == before:
+        raise FailedPreconditionError(
+            "the clock is frozen, so a broker cannot start: start it before freeze_time, or use TestBus"
+        )
 
 
 class VirtualTimer:

@@ -25,6 +25,7 @@ from holdfast.client.client import Client, connect
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.rpc.settings import load
+from holdfast.testing.clock import keep_loop_running, require_running_clock
 from holdfast.testing.stand_in import no_credentials
 
 
@@ -41,10 +42,13 @@ async def embedded_broker(
     Raises:
         DataDirectoryError: the directory is in use, or holds something else.
         ConfigurationError: a setting is invalid.
+        FailedPreconditionError: the clock is frozen.
     """
     require_broker_system("an embedded broker")
     from holdfast.rpc.process.broker import Broker  # noqa: PLC0415  (Windows cannot import it, and has TestBus)
 
+    require_running_clock()
+    keep_loop_running()
     async with AsyncExitStack() as stack:
         if data_dir is None:
             data_dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-")))
