@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import io
 import os
+import re
 import signal
 import sys
 
@@ -19,12 +20,9 @@ _YOUNG_OBJECTS = 50_000
 def main() -> None:
     """Entry point of the console script; exits 0, 1 (failed) or 2 (wrong usage)."""
     _open_streams()
-    # gRPC's core writes to standard error what is no news here: each stranger on a port, each port in use.
-    # It looks at this once, when it is imported.
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-    # A broker's sockets are read by gRPC's poller thread itself. With EventEngine, the default, two more
-    # threads wake for each message: a tenth of a member's round trip. gRPC ignores switches that it lacks.
-    os.environ.setdefault("GRPC_EXPERIMENTS", "-event_engine_listener")
+    # In a worker, the application's own gRPC clients keep their defaults.
+    if not re.match(r"(--context[ =]\S+ )*run( |$)", " ".join(sys.argv[1:])):
+        _configure_grpc()
     # Whoever stops a consumer by SIGTERM wants its group left in order, as after Ctrl-C. That is heard, too,
     # where a script has what it runs in the background ignore it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -36,6 +34,15 @@ def main() -> None:
     # Otherwise the interpreter spends a sixth of a short command's time collecting garbage at its exit.
     gc.freeze()
     sys.exit(status)
+
+
+def _configure_grpc() -> None:
+    """Set the variables that gRPC reads once, when it is imported."""
+    # gRPC's core writes to standard error what is no news here: each stranger on a port, each port in use.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    # A broker's sockets are read by gRPC's poller thread itself. With EventEngine, the default, two more
+    # threads wake for each message: a tenth of a member's round trip. gRPC ignores switches that it lacks.
+    os.environ.setdefault("GRPC_EXPERIMENTS", "-event_engine_listener")
 
 
 def _open_streams() -> None:

@@ -324,7 +324,7 @@ class SyncClient(BlockingCalls):
     def stop(self, grace: Duration = 30.0) -> None:
         """Stop the handlers. See ``Client.stop``."""
         self._stopped = True
-        if self._inner.loop is not None:
+        if self._inner.has_opened:
             self._loop.call(self._client.stop, seconds_of(grace, "grace"))
 
     # -- the thread ----------------------------------------------------------------------

@@ -36,15 +36,16 @@ class ThreadedClient:
     def __init__(self, client: Client, *, lazy: bool = False) -> None:
         self.client = client
         self._reset()
-        if lazy:
-            FORKS.add_client(self)
-        else:
+        FORKS.add_client(self)
+        if not lazy:
             self.open()
 
     def _reset(self) -> None:
         self.closed = False
         #: The thread is None in a lazy client and in a forked process, until the first call opens the client.
         self._thread: LoopThread | None = None
+        #: The latest thread, which may still be opening the client.
+        self._started: LoopThread | None = None
         self._opening_locks: dict[bool, threading.RLock] = {}
         self._open_error: HoldfastError | None = None
         self._handed: deque[_Sent] = deque()
@@ -75,16 +76,17 @@ class ThreadedClient:
                 # Threads that waited for a failed attempt must not each add a timeout of their own.
                 raise self._open_error.copy()
             check_threads(own_thread=True)
-            thread = LoopThread()
+            thread = self._started = LoopThread()
+            FORKS.add_client(self)
             try:
                 thread.run(self.client.start())
             except BaseException as error:
                 self._open_error = error.copy() if isinstance(error, HoldfastError) else None
                 thread.stop()
+                self._started = self._thread
                 raise
             self._thread, self.closed = thread, False
         exit_guard().open(self)
-        FORKS.add_client(self)
         return thread
 
     @property
@@ -98,7 +100,12 @@ class ThreadedClient:
     @property
     def loop(self) -> asyncio.AbstractEventLoop | None:
         """Where the client runs; None: it does not, yet."""
-        return None if self._thread is None else self._thread.loop
+        return None if self._started is None else self._started.loop
+
+    @property
+    def has_opened(self) -> bool:
+        """Tell whether the client has been opened in this process."""
+        return self._thread is not None
 
     def check_open(self) -> None:
         """
@@ -188,11 +195,12 @@ class ThreadedClient:
 
     # -- forks --------------------------------------------------------------------
 
-    def disconnect(self, seconds: float) -> None:
-        """Let go of gRPC until the next call: this process forks."""
-        session = self.client._session
-        if self._thread is not None and session is not None:
-            self._thread.try_run(session.connection.disconnect(), seconds)
+    def try_run(self, work: Coroutine[Any, Any, None], seconds: float) -> None:
+        """Run ``work`` on the client's event loop, and wait at most ``seconds`` for it."""
+        if (thread := self._started) is None:
+            work.close()
+        else:
+            thread.try_run(work, seconds)
 
     def renew(self) -> None:
         """This process is a fork: the thread is not here, and what was sent is the parent's to deliver."""

@@ -8,26 +8,26 @@ asynchronous client keeps gRPC running. The child then gets an error if it opens
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import gc
 import logging
 import os
-import threading
 import time
+from collections.abc import Coroutine
 from typing import Any, Protocol
 from weakref import WeakSet
 
-from holdfast.client.process import poller
+from holdfast.client.process import grpc_core, poller
+from holdfast.common.collector import CollectorPause
 from holdfast.errors import FailedPreconditionError
 
 logger = logging.getLogger("holdfast.client.forking")
 
-#: Names of gRPC's own threads.
-_THREADS = frozenset(("event_engine", "lifeguard", "grpc_global_tim", "grpc_shutdown"))
-#: A fork waits this long for a client to disconnect. With a longer wait, the process would seem to hang.
-_DISCONNECT_SECONDS = 1.0
-#: A connection that needs a new channel waits at most this long for a fork to finish.
-_FORK_SECONDS = 10.0
+#: A fork waits at most this long for the clients to release gRPC, which usually takes milliseconds.
+_STOP_SECONDS = 30.0
+#: After such a wait has failed, forks wait only this long until one succeeds.
+_RETRY_SECONDS = 1.0
+#: The fork and the calls that wait for it check their conditions at this interval.
+_POLL_SECONDS = 0.005
 
 
 class Threaded(Protocol):
@@ -35,10 +35,10 @@ class Threaded(Protocol):
 
     @property
     def loop(self) -> Any:
-        """Return the event loop."""
+        """Return the event loop, from the moment that the client begins to open."""
 
-    def disconnect(self, seconds: float) -> None:
-        """Close the gRPC channels until the next call, waiting at most ``seconds``."""
+    def try_run(self, work: Coroutine[Any, Any, None], seconds: float) -> None:
+        """Run ``work`` on the event loop, and wait at most ``seconds`` for it."""
 
     def renew(self) -> None:
         """Drop the parent's thread and unsent records in a child. The next call reconnects."""
@@ -51,6 +51,9 @@ class Connected(Protocol):
     def loop(self) -> Any:
         """Return the event loop."""
 
+    async def disconnect(self) -> None:
+        """Close the gRPC channels until the next call."""
+
 
 class Forks:
     """Shuts gRPC down before a fork, and resets the clients in the child."""
@@ -58,24 +61,25 @@ class Forks:
     def __init__(self) -> None:
         self._connections: WeakSet[Connected] = WeakSet()
         self._clients: WeakSet[Threaded] = WeakSet()
-        #: This event is cleared while the process forks.
-        self._calm = threading.Event()
-        self._calm.set()
-        #: gRPC was running at the fork, so the child cannot use it.
-        self._running = False
-        self._is_fork = False
-        #: Another library uses gRPC, too.
-        self._shared = False
+        #: This list has an entry for each thread that is forking. No channel may be opened meanwhile.
+        self.under_way: list[None] = []
+        #: A client has been open since the last fork, so its gRPC objects may still exist.
+        self._used = False
+        self._patience = _STOP_SECONDS
+        #: What the child of the current fork inherits, and what this process has inherited.
+        self._left = self._inherited = grpc_core.Remains()
         self._kept: list[object] = []
 
-    @property
-    def under_way(self) -> bool:
-        """Tell whether the process is forking, in which case no channel may be opened."""
-        return not self._calm.is_set()
+    async def wait(self, seconds: float) -> float:
+        """Wait at most ``seconds`` until the process has forked, and return the seconds that are left.
 
-    def wait(self) -> None:
-        """Wait until the process has forked."""
-        self._calm.wait(_FORK_SECONDS)
+        The event loop must keep running, because the fork waits for it to end the interrupted calls.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+        while self.under_way and loop.time() < deadline:
+            await asyncio.sleep(_POLL_SECONDS)
+        return deadline - loop.time()
 
     def add(self, connection: Connected) -> None:
         """Register a connection that is about to be opened.
@@ -83,14 +87,14 @@ class Forks:
         Raises:
             FailedPreconditionError: gRPC does not work in this process.
         """
-        if self._is_fork and self._running:
+        if cause := self._inherited.check():
             raise FailedPreconditionError(
-                "this process was forked while a Holdfast client was open in an event loop, or another "
-                "library used gRPC, so no client works here: open them after the fork only (gunicorn: in "
-                "post_fork or the application's lifespan; Celery: in worker_process_init), or use "
-                "multiprocessing's start method 'spawn'"
+                f"this process was forked {cause}, so no client works here: open them after the fork only "
+                "(gunicorn: in post_fork or the application's lifespan; Celery: in worker_process_init), or "
+                "use multiprocessing's start method 'spawn'"
             )
         self._connections.add(connection)
+        self._used = True
 
     def discard(self, connection: Connected) -> None:
         """Forget a closed connection."""
@@ -101,72 +105,63 @@ class Forks:
         self._clients.add(client)
 
     def before(self) -> None:
-        """Shut gRPC down before a fork, unless an asynchronous client is open."""
-        self._calm.clear()
-        if (self._is_fork and self._running) or not _runs():
-            return
-        clients = list(self._clients)
-        threads = {client.loop for client in clients}
-        if all(connection.loop in threads for connection in list(self._connections)):
-            for client in clients:
-                client.disconnect(_DISCONNECT_SECONDS)
-            if poller.is_running():
-                gc.collect()  # A reference cycle may keep a closed client alive.
-            # If another library keeps gRPC's threads running, later forks wait only for the poller.
-            busy = poller.is_running if self._shared else _runs
-            deadline = time.monotonic() + _DISCONNECT_SECONDS
-            while busy() and time.monotonic() < deadline:
-                time.sleep(0.001)
-            self._shared = _runs() and not poller.is_running()
-        self._running = poller.is_running() if poller.HAS_FORK_HANDLERS else _runs()
-        if poller.HAS_FORK_HANDLERS and poller.is_ordinary():
-            logger.warning(
-                "a process forks while asynchronous gRPC channels are open, and gRPC's fork handlers may "
-                "crash the child: set %s=0, or import holdfast.client before any channel is opened",
-                poller.FORK_SWITCH,
-            )
+        """Shut down the clients' part of gRPC before a fork, and note what is left for the child."""
+        self.under_way.append(None)
+        try:
+            if self._used:
+                self._used = bool(self._connections)
+                # A collection in another thread could be in the middle of gRPC's shutdown at the fork.
+                with CollectorPause():
+                    self._stop_grpc()
+                poller.warn_if_ordinary()
+        finally:  # Python forks even if a signal's handler interrupts the wait.
+            self._left = self._inherited.at_fork()
+
+    def _stop_grpc(self) -> None:
+        """Disconnect the synchronous clients, and wait until gRPC has stopped or is known to keep running."""
+        connections = list(self._connections)
+        threads = {loop: each for each in list(self._clients) if (loop := each.loop) and loop.is_running()}
+        if asyncio._get_running_loop() in threads or any(each.loop not in threads for each in connections):
+            return  # No other thread can end the calls of that client.
+        deadline = time.monotonic() + self._patience
+        for connection in connections:
+            threads[connection.loop].try_run(connection.disconnect(), deadline - time.monotonic())
+        pause = _POLL_SECONDS
+        while time.monotonic() < deadline:
+            polled = poller.is_running()
+            # The thread that frees the last call still holds a lock of gRPC when the poller has ended, and
+            # a child would wait for that lock forever. After one more turn, each loop has released it.
+            for client in threads.values():
+                client.try_run(asyncio.sleep(0), deadline - time.monotonic())
+            if not grpc_core.is_stopping(list(threads)) and polled == poller.is_running():
+                self._patience = _STOP_SECONDS
+                return
+            time.sleep(pause)
+            pause = min(2 * pause, 0.1)
+        logger.warning("gRPC did not stop within %g s, so the forked child may fail", self._patience)
+        self._patience = _RETRY_SECONDS
 
     def after_in_parent(self) -> None:
         """Allow new channels in the parent after a fork."""
-        if not self._is_fork:
-            self._running = False
-        self._calm.set()
+        self.under_way.pop()
 
     def after_in_child(self) -> None:
         """Reset the inherited clients in the child."""
-        clients = list(self._clients)
+        clients, connections = list(self._clients), list(self._connections)
         # The child never frees the parent's objects. Freeing them would break gRPC and the event loops, and
         # close files that the parent shares.
-        self._kept += [clients, list(self._connections)]
-        for connection in list(self._connections):
+        self._kept += [clients, connections]
+        for connection in connections:
             for task in asyncio.all_tasks(connection.loop):
                 self._kept.append(task)
                 task._log_destroy_pending = False  # type: ignore[attr-defined]  # The parent still runs it.
-        if self._running:
+        self._inherited = self._left
+        if connections and self._inherited.fault:
             gc.freeze()
         self._connections, self._clients = WeakSet(), WeakSet()
-        self._is_fork = True
-        self._calm = threading.Event()
-        self._calm.set()
+        self.under_way, self._used = [], False
         for client in clients:
             client.renew()
-
-
-def _runs() -> bool:
-    """Tell whether gRPC has threads, which end some milliseconds after the last channel closes.
-
-    The threads of gRPC's core can be detected only on Linux.
-    """
-    if poller.is_running():
-        return True
-    try:
-        for number in os.listdir("/proc/self/task"):  # A thread may end after it is listed.
-            with contextlib.suppress(OSError), open(f"/proc/self/task/{number}/comm") as name:
-                if name.read().rstrip() in _THREADS:
-                    return True
-    except OSError:
-        pass
-    return False
 
 
 FORKS = Forks()

@@ -13,14 +13,21 @@ import os
 import sys
 import threading
 from collections.abc import Callable
+from functools import cache
 from importlib import import_module
 from typing import Any
 
 from holdfast.client.process.green_threads import original
 
+logger = logging.getLogger("holdfast.client.forking")
+
+_OFF = ("0", "false", "no")
 #: This variable turns off gRPC's own fork handlers, which other libraries' synchronous channels need.
 FORK_SWITCH = "GRPC_ENABLE_FORK_SUPPORT"
-HAS_FORK_HANDLERS = os.environ.get(FORK_SWITCH, "1").lower() not in ("0", "false", "no")
+HAS_FORK_HANDLERS = os.environ.get(FORK_SWITCH, "1").lower() not in _OFF
+#: With 0, this variable leaves gRPC unchanged.
+PATCH_SWITCH = "HOLDFAST_CLIENT_PATCH_GRPC"
+_PATCHES = os.environ.get(PATCH_SWITCH, "1").lower() not in _OFF
 #: This is the name of the function that gRPC runs on the thread.
 _POLL = "_poll_wrapper"
 _STACK_BYTES = ctypes.c_size_t(8 << 20)
@@ -105,11 +112,36 @@ def is_running() -> bool:
     return (latest is not None and latest.process == os.getpid() and latest.is_alive()) or is_ordinary()
 
 
+@cache
+def check_patch() -> None:
+    """Warn once if gRPC did not use the patch for the channel that a client has just opened."""
+    if not _PATCHES:
+        return
+    logging.getLogger("asyncio").addFilter(_is_worth_logging)
+    if _Poller.latest is None and not _STARTED_EARLIER:
+        logger.warning(
+            "this release of grpcio ignores Holdfast's patch of its polling thread, so forked children may "
+            "crash, and gevent may hang: report this, and use an earlier grpcio; %s=0 hides this warning",
+            PATCH_SWITCH,
+        )
+
+
+def warn_if_ordinary() -> None:
+    """Warn of a fork beside a poller on an ordinary thread."""
+    if HAS_FORK_HANDLERS and is_ordinary():
+        logger.warning(
+            "a process forks while asynchronous gRPC channels are open, and gRPC's fork handlers may "
+            "crash the child: set %s=0, or import holdfast.client before any channel is opened",
+            FORK_SWITCH,
+        )
+
+
 def _is_worth_logging(record: logging.LogRecord) -> bool:
     """Drop the error that one loop logs when it gets the end of a cancelled call of another, closed loop."""
     is_late = record.exc_info and str(record.exc_info[1]) == "Event loop is closed"
     return not (is_late and "PollerCompletionQueue._handle_events" in str(record.msg))
 
 
-vars(import_module("grpc._cython.cygrpc"))["threading"] = _Threading()
-logging.getLogger("asyncio").addFilter(_is_worth_logging)
+_STARTED_EARLIER = is_ordinary()
+if _PATCHES:
+    vars(import_module("grpc._cython.cygrpc"))["threading"] = _Threading()

@@ -236,7 +236,6 @@ class Connection:
 
     async def close(self) -> None:
         self._closed = True
-        FORKS.discard(self)
         finding = [] if self._finding_leader is None else [self._finding_leader]
         await cancel([*self._following, *finding, *self._shared.tasks, *self._newer.elections.calls])
         for search in list(self._searches.values()):
@@ -246,6 +245,7 @@ class Connection:
         await self._history_watch.close()
         endpoints, self._endpoints = self._endpoints, {}
         await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()], *self._dropping)
+        FORKS.discard(self)
 
     # -- calls -----------------------------------------------------------------
 
@@ -374,6 +374,8 @@ class Connection:
 
     def failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
         """Note a failed call, and prefer the leader that the error names, or else the next broker."""
+        if FORKS.under_way:
+            return  # The client has interrupted the call itself.
         breaker = self._breakers.get(endpoint)
         if breaker is not None:
             if _blames_broker(error) and not isinstance(error, NoLeaderError | StaleGroupError):

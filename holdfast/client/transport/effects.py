@@ -13,6 +13,7 @@ from typing import Protocol
 import grpc
 
 from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.process.poller import check_patch
 from holdfast.client.transport.credentials import Credentials
 
 
@@ -28,8 +29,11 @@ class Observer(Protocol):
 def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
     """Open a network channel, which is unencrypted if there are no credentials."""
     if credentials is None:
-        return grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
-    return grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
+        channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
+    else:
+        channel = grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
+    check_patch()
+    return channel
 
 
 def _wall_us() -> int:

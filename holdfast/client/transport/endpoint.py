@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -27,6 +28,10 @@ _RECONNECTS = "the client reconnects, because the process forks or has slept"
 _DROPPED = "the broker belongs to another cluster, or to another history of this one"
 _RENEWED = "the certificate or the token has been renewed"
 _RENEWAL_POLL_MS = 250
+_FROZEN = (
+    "the call's deadline passed at once, because the clock is frozen or set back: gRPC needs the real "
+    "time.time(), so use freeze_time(..., ignore=['grpc'], real_asyncio=True), or test with TestBus"
+)
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
@@ -78,6 +83,26 @@ COMPACT_TOPIC: Method[topics_pb2.CompactTopicRequest, topics_pb2.CompactTopicRes
 DELETE_TOPIC: Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicResponse] = Method(
     "Topics", "DeleteTopic", topics_pb2.DeleteTopicResponse
 )
+
+
+class ReplayCall:
+    """Frees its gRPC call when it is cancelled, so that a suspended replay does not hold up a fork."""
+
+    def __init__(self, call: grpc.aio.UnaryStreamCall[Message, ReplayMessage]) -> None:
+        self._call: grpc.aio.UnaryStreamCall[Message, ReplayMessage] | None = call
+
+    async def read(self) -> Any:
+        if self._call is None:
+            raise rpc_failure(_RECONNECTS)
+        return await self._call.read()
+
+    def done(self) -> bool:
+        return self._call is None
+
+    def cancel(self) -> None:
+        call, self._call = self._call, None
+        if call is not None:
+            call.cancel()
 
 
 class Endpoint:
@@ -132,8 +157,9 @@ class Endpoint:
         self, method: Method[_Request, _Response], request: _Request, timeout: float
     ) -> _Response:
         """Attempt a unary call once, and raise ``grpc.aio.AioRpcError`` if it fails."""
-        if FORKS.under_way:
-            raise rpc_failure(_RECONNECTS)
+        while FORKS.under_way:
+            if (timeout := await FORKS.wait(timeout)) <= 0:
+                raise rpc_failure(_RECONNECTS)
         channel = self._channel()
         call = channel.unary.get(method.path)
         if call is None:
@@ -144,6 +170,7 @@ class Endpoint:
             )
         version = self._credentials.version
         channel.calls += 1
+        began = asyncio.get_running_loop().time()
         try:
             response: _Response = await response_of(call(request, timeout=timeout, **self._call_options()))
         except asyncio.CancelledError:
@@ -154,6 +181,8 @@ class Endpoint:
         except grpc.aio.AioRpcError as failure:
             if failure.code() is grpc.StatusCode.UNAUTHENTICATED and self._renewed_since(version):
                 raise rpc_failure(_RENEWED) from None
+            if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED and _is_frozen(began, timeout):
+                raise rpc_failure(_FROZEN, grpc.StatusCode.FAILED_PRECONDITION) from None
             raise
         finally:
             self._link.ended(channel)
@@ -176,17 +205,10 @@ class Endpoint:
         )
         return stream
 
-    def replay(
-        self, request: bus_pb2.ReplayRequest | bus_pb2.ReplayMergedRequest
-    ) -> grpc.aio.UnaryStreamCall[Message, ReplayMessage]:
+    def replay(self, request: bus_pb2.ReplayRequest | bus_pb2.ReplayMergedRequest) -> ReplayCall:
         name = "Replay" if isinstance(request, bus_pb2.ReplayRequest) else "ReplayMerged"
-        stream: grpc.aio.UnaryStreamCall[Message, ReplayMessage] = self._begin(
-            "unary_stream",
-            f"/holdfast.v1.EventBus/{name}",
-            type(request).SerializeToString,
-            parse_replay,
-            request,
-        )
+        path, write = f"/holdfast.v1.EventBus/{name}", type(request).SerializeToString
+        stream: ReplayCall = self._begin("unary_stream", path, write, parse_replay, request, wrap=ReplayCall)
         return stream
 
     def subscribe(
@@ -246,15 +268,19 @@ class Endpoint:
             raise grpc.aio.UsageError("Channel is closed.")
         return self._link.channel()
 
-    def _begin(self, kind: str, path: str, write: Any, read: Any, *request: Any) -> Any:
+    def _begin(self, kind: str, path: str, write: Any, read: Any, *request: Any, wrap: Any = None) -> Any:
+        """Begin a stream, or raise ``UnavailableError`` while the process forks."""
+        if FORKS.under_way:
+            raise UnavailableError(_RECONNECTS)
         channel = self._channel()
         method = getattr(channel.grpc, kind)(path, request_serializer=write, response_deserializer=read)
         call = method(*request, **self._call_options())
-        channel.streams[call] = None
+        stream = call if wrap is None else wrap(call)
+        channel.streams[stream] = None
         if self._credentials.follows_files:
             self._link.carry(channel, call)
-            self._streams[call] = self._credentials.version
-        return call
+            self._streams[stream] = self._credentials.version
+        return stream
 
     def _renewed_since(self, version: int) -> bool:
         """Reload the certificates and the token, and tell whether they have changed since ``version``."""
@@ -263,3 +289,9 @@ class Endpoint:
 
     def __repr__(self) -> str:
         return f"Endpoint({self.address})"
+
+
+def _is_frozen(began: float, timeout: float) -> bool:
+    """Tell whether a call's deadline passed far too early, in a test that can replace the clock."""
+    is_early = asyncio.get_running_loop().time() - began < timeout / 2 - 0.01
+    return is_early and ("freezegun" in sys.modules or "time_machine" in sys.modules)

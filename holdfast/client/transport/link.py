@@ -9,7 +9,6 @@ from weakref import WeakKeyDictionary
 
 import grpc
 
-from holdfast.client.process.forking import FORKS
 from holdfast.client.transport.credentials import Credentials
 
 
@@ -64,7 +63,6 @@ class Link:
         channel = self._channel
         if channel is not None and channel.credentials is present:
             return channel
-        FORKS.wait()
         self._channel = Channel(self._connect(present), present)
         if channel is not None:
             self._old.add(channel)

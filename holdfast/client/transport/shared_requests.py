@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import grpc
 
-from holdfast.client.process.forking import FORKS
 from holdfast.client.transport.endpoint import TRANSACT, Endpoint, Method
 from holdfast.client.transport.failures import failure_of, rpc_failure
 from holdfast.client.transport.history import KnownHistory
@@ -94,14 +93,18 @@ class SharedRequests:
         for first in range(0, len(tries), _MAX_TRANSACTIONS):
             part = tries[first : first + _MAX_TRANSACTIONS]
             # A request must not name a new history, because its offsets belong to the old one.
-            if len(part) == 1 or changes != self._history.changes or endpoint.closed or FORKS.under_way:
+            if len(part) == 1 or changes != self._history.changes or endpoint.closed:
                 _answer_rest(part, None)
                 continue
             request, now = bus_pb2.TransactManyRequest(), asyncio.get_running_loop().time()
             for each in part:
                 left_ms = max(int((each.deadline - now) * 1000), 1)
                 request.transactions.add(request=each.request, timeout_ms=left_ms)
-            task = asyncio.create_task(self._receive(endpoint.stream(_TRANSACT_MANY, request), part))
+            try:
+                task = asyncio.create_task(self._receive(endpoint.stream(_TRANSACT_MANY, request), part))
+            except UnavailableError:  # The process forks, and single calls wait for that.
+                _answer_rest(part, None)
+                continue
             self.tasks[task] = None
             task.add_done_callback(self.tasks.pop)
 

@@ -198,6 +198,190 @@ with holdfast.connect_sync(A) as bus:
     assert done.stdout == "0\n0\n0\n", done.stderr
 
 
+FORK_AND_CALL = """
+import grpc, signal, threading, time
+def fork():
+    if not (child := os.fork()):
+        signal.alarm(20)
+        try:
+            holdfast.connect_sync(A).status()
+        except holdfast.HoldfastError as error:
+            print(error, flush=True)
+            os._exit(1)
+        os._exit(0)
+    return child
+def status(child):
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+"""
+
+
+@pytest.mark.slow
+def test_a_fork_waits_for_a_busy_client(program: Program) -> None:
+    done = program(f"""{FORK_AND_CALL}
+bus = holdfast.connect_sync(A)
+bus._loop.call(time.sleep, 2.5)
+print(status(fork()))
+""")
+    assert (done.stdout, done.stderr) == ("0\n", "")
+
+
+@pytest.mark.slow
+def test_a_stream_that_begins_during_a_fork_does_not_block_the_client(program: Program) -> None:
+    done = program(f"""{FORK_AND_CALL}
+from holdfast.client.process.forking import FORKS
+bus = holdfast.connect_sync(A)
+endpoint = bus._client._session.connection.any()
+async def reconnect():
+    call = endpoint.publish_stream()  # It keeps gRPC running until this task ends.
+    began.set()
+    while not FORKS.under_way or endpoint.connected:
+        await asyncio.sleep(0)
+    try:
+        endpoint.publish_stream()
+    except holdfast.errors.UnavailableError:
+        print("refused", flush=True)
+began = threading.Event()
+asyncio.run_coroutine_threadsafe(reconnect(), bus._loop.loop)
+began.wait()
+print(status(fork()), bus.status().role)
+""")
+    assert (done.stdout, done.stderr) == ("refused\n0 leader\n", "")
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("the other library's channel has no certificate")
+def test_a_child_does_not_inherit_the_lock_of_a_shutdown(program: Program) -> None:
+    """gRPC closes a socket after its poller has ended, and holds its lock until then."""
+    done = program(f"""{FORK_AND_CALL}
+import socket
+from holdfast.client.process import poller
+from holdfast.client.process.forking import FORKS
+other = grpc.insecure_channel(A)
+bus = holdfast.connect_sync(A)
+def close_slowly(self, close=socket.socket.close):
+    if threading.current_thread().name == "holdfast-client":
+        time.sleep(0.1)
+        time.sleep(0 if poller.is_running() else 0.5)
+    close(self)
+async def end_late():
+    channel = bus._client._session.connection.any()._link.channel()
+    began.set()
+    while not FORKS.under_way:
+        await asyncio.sleep(0.001)
+    await asyncio.sleep(0.2)
+socket.socket.close = close_slowly
+for _ in range(2):
+    began = threading.Event()
+    asyncio.run_coroutine_threadsafe(end_late(), bus._loop.loop)
+    began.wait()
+    print(status(fork()), flush=True)
+""")
+    assert done.stdout == "0\n0\n", done.stderr
+
+
+@pytest.mark.slow
+def test_forks_in_the_middle_of_a_replay_and_of_publishing(program: Program) -> None:
+    done = program(f"""{FORK_AND_CALL}
+bus = holdfast.connect_sync(A)
+bus.create_topic("amid")
+bus.publish_many("amid", [os.urandom(100_000) for _ in range(200)])
+records = iter(bus.replay("amid", follow=True))
+next(records)
+time.sleep(0.5)  # The replay fills its buffer, and is then suspended.
+publisher = threading.Thread(target=lambda: [bus.publish("amid", b"x") for _ in range(100)])
+publisher.start()
+children = [fork() for _ in range(5)]
+publisher.join()
+print(set(map(status, children)), [next(records).offset for _ in range(299)] == list(range(1, 300)))
+""")
+    assert (done.stdout, done.stderr) == ("{0} True\n", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", ["None", "holdfast.connect_sync(A).close()", "holdfast.connect_sync(A)"])
+def test_a_fork_does_not_wait_for_the_channel_of_another_library(program: Program, client: str) -> None:
+    done = program(f"""
+import gc, grpc, time, holdfast.client
+async def main():
+    async with grpc.aio.insecure_channel(A):
+        bus = {client}
+        sleeps, collections = [], []
+        time.sleep, gc.collect = sleeps.append, lambda: collections.append(1)
+        for _ in range(3):
+            if not os.fork():
+                os._exit(0)
+        print(len(sleeps), len(collections))
+asyncio.run(main())
+""")
+    assert done.stdout.split() == ["0", "0" if client == "None" else "1" if "close" in client else "3"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="the threads of gRPC are found in /proc")
+@pytest.mark.parametrize("calling", [False, True])
+def test_with_an_old_grpcio_only_a_child_forked_during_a_call_is_refused(program: Program, calling) -> None:
+    """All releases skip the same fork handlers during a call, so the test pretends that this one is old."""
+    done = program(f"""{FORK_AND_CALL}
+from holdfast.client.process import grpc_core
+grpc_core._NEEDS_ALL_HANDLERS, grpc_core._NAMING_SECONDS = True, 2
+other = grpc.insecure_channel("127.0.0.1:1")
+if {calling}:
+    call = other.unary_unary("/a/b")
+    for _ in range(2):
+        threading.Thread(target=lambda: call(b"", wait_for_ready=True), daemon=True).start()
+        time.sleep(0.3)
+print(status(fork()), flush=True)
+os._exit(0)
+""")
+    assert done.stdout.endswith("1\n" if calling else "0\n"), done.stderr
+    assert ("older than 1.80" in done.stdout) == calling
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("switch", ["1", "0"])
+def test_the_patch_is_checked_unless_it_is_switched_off(program: Program, switch: str) -> None:
+    done = program(
+        """
+import threading
+from grpc._cython import cygrpc
+from holdfast.client.process import poller
+print(cygrpc.threading is threading)
+poller._POLL = "renamed"
+holdfast.connect_sync(A).close()
+holdfast.connect_sync(A).close()
+""",
+        HOLDFAST_CLIENT_PATCH_GRPC=switch,
+    )
+    assert (done.returncode, done.stdout) == (0, f"{switch == '0'}\n")
+    assert done.stderr.count("ignores Holdfast's patch") == int(switch)
+
+
+@pytest.mark.parametrize(
+    ("words", "verbosity"),
+    [("run app:bus", "None"), ("--context prod run app:bus", "None"), ("schedule run nightly", "NONE")],
+)
+def test_a_worker_keeps_the_logs_of_grpc(program: Program, words: str, verbosity: str) -> None:
+    done = program(f"""
+import holdfast.cli, types
+os.environ.pop("GRPC_VERBOSITY", None)
+sys.modules["holdfast.cli.run"] = types.SimpleNamespace(run=lambda _: print(os.environ.get("GRPC_VERBOSITY")))
+sys.argv[1:] = {words.split()}
+holdfast.cli.main()
+""")
+    assert done.stdout == f"{verbosity}\n"
+
+
+@pytest.mark.slow
+def test_a_call_under_a_frozen_clock_names_the_clock(program: Program) -> None:
+    done = program("""
+import time
+with holdfast.connect_sync(A) as bus:
+    sys.modules["freezegun"], time.time = sys, lambda: 1e9
+    bus.publish("frozen", b"x")
+""")
+    assert "the clock is frozen" in done.stderr.splitlines()[-1]
+
+
 # -- gevent -----------------------------------------------------------------------------
 
 

@@ -1,0 +1,88 @@
+"""Tells whether gRPC runs in this process, who keeps it running, and whether a forked child can use it.
+
+The threads of gRPC's core can be detected only on Linux.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from importlib import import_module
+
+import grpc
+
+from holdfast.client.process import poller
+
+_CYGRPC = import_module("grpc._cython.cygrpc")
+#: Names of gRPC's own threads. The fork handlers start the timer's thread again in a child.
+_TIMER = "grpc_global_tim"
+_THREADS = frozenset(("event_engine", "lifeguard", _TIMER, "grpc_shutdown"))
+#: gRPC skips some fork handlers during a call. Before 1.80, the child then shares its parent's epoll set.
+_NEEDS_ALL_HANDLERS = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80)
+#: A new thread sets its own name, so a child waits this long for the timer's name to appear.
+_NAMING_SECONDS = 5.0
+
+
+@dataclass(slots=True)
+class Remains:
+    """Describes what a forked child has of its parent's gRPC."""
+
+    #: If gRPC cannot work in the child, this text describes the fork.
+    fault: str = ""
+    #: gRPC works in the child only if all its fork handlers ran, which is not known yet.
+    needs_handlers: bool = False
+
+    def at_fork(self) -> Remains:
+        """Return what a child of this process would have now."""
+        if poller.is_running() or (not poller.HAS_FORK_HANDLERS and _threads()):
+            return Remains("while a Holdfast client was open in an event loop, or another library used gRPC")
+        return Remains(self.fault, _NEEDS_ALL_HANDLERS and (self.needs_handlers or _TIMER in _threads()))
+
+    def check(self) -> str:
+        """Find out whether the fork handlers ran, if that matters, and return ``fault``."""
+        deadline = time.monotonic() + _NAMING_SECONDS
+        while self.needs_handlers and _TIMER not in (names := _threads()):
+            if time.monotonic() >= deadline:
+                if names:  # Without any thread, gRPC has shut down since the fork, and starts afresh.
+                    self.fault = "during another library's gRPC call, with a grpcio older than 1.80"
+                break
+            time.sleep(0.01)
+        self.needs_handlers = False
+        return self.fault
+
+
+def is_stopping(loops: Sequence[object]) -> bool:
+    """Tell whether gRPC still runs, but only for closed channels of these event loops.
+
+    gRPC's poller ends when the last asynchronous channel or call is freed, and the core's threads end some
+    milliseconds later. Channels and servers of other libraries keep them running for good.
+    """
+    if poller.is_running():
+        gc.collect()  # A reference cycle may keep an ended call alive.
+    users: set[type] = {_CYGRPC.AioChannel, _CYGRPC.AioServer}
+    if not poller.is_running():
+        if not (names := _threads()) or (poller.HAS_FORK_HANDLERS and _TIMER in names):
+            return False  # The timer ends with the poller, unless synchronous channels use the core.
+        users = {_CYGRPC.Channel, _CYGRPC.Server}
+    return all(
+        # A channel's loop is no public attribute, but it is among the objects that the channel refers to.
+        type(each) is _CYGRPC.AioChannel
+        and each.closed()
+        and any(one in loops for one in gc.get_referents(each))
+        for each in gc.get_objects()
+        if type(type(each)) is type and type(each) in users  # Another metaclass may be unhashable.
+    )
+
+
+def _threads() -> set[str]:
+    """Return the names of the running threads of gRPC's core."""
+    names = set()
+    with contextlib.suppress(OSError):
+        for number in os.listdir("/proc/self/task"):  # A thread may end after it is listed.
+            with contextlib.suppress(OSError), open(f"/proc/self/task/{number}/comm") as name:
+                names.add(name.read().rstrip())
+    return names & _THREADS
