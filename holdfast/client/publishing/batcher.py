@@ -222,6 +222,7 @@ class Batcher(Settlement):
         call that spreads over many partitions would make small batches.
         """
         overhead = RECORD_OVERHEAD + (_size_of(headers) if headers else 0)
+        topic.cool_down(self._now())
         if keys is None:
             step = min(self._fitting(_average(values)), _share(topic, len(values)))
             for start in range(0, len(values), step):
@@ -476,12 +477,6 @@ class Batcher(Settlement):
         )
         self.resumes = False
         return b"".join(parts)
-
-    def cool_down(self) -> None:
-        """Halve the counts of recent records without a key, so that turns shorten when traffic falls."""
-        for topic in self.topics.values():
-            topic.keyless //= 2
-            topic.begin_turn()
 
 
 def _size_of(headers: Headers) -> int:

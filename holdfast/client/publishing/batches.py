@@ -389,6 +389,7 @@ class TopicQueue:
 
     __slots__ = (
         "armed",
+        "cooled",
         "due",
         "epoch",
         "hurried",
@@ -421,6 +422,8 @@ class TopicQueue:
         #: The number of recent records without a key, and the number at which the turn ends.
         self.keyless = 0
         self.turn_ends = 1
+        #: The second in which ``keyless`` was last halved.
+        self.cooled = 0
         #: The number of requests in flight.
         self.in_flight = 0
         #: Queues that hold something to send, oldest first.
@@ -437,6 +440,13 @@ class TopicQueue:
     def begin_turn(self) -> None:
         """Begin the turn of the sticky queue. Turns are short, but grow with the traffic to fill batches."""
         self.turn_ends = self.keyless + 1 + self.keyless // TURNS
+
+    def cool_down(self, now: float) -> None:
+        """Halve ``keyless`` for each second that has passed, so that turns shorten when traffic falls."""
+        if (seconds := int(now) - self.cooled) > 0:
+            self.cooled += seconds
+            self.keyless >>= seconds
+            self.begin_turn()
 
     def move_sticky(self) -> None:
         """Give the turn to the next partition."""

@@ -349,6 +349,7 @@ class Producer:
 
     def _on_work(self, topic: TopicQueue) -> None:
         topic.armed = True
+        topic.cool_down(self._loop.time())
         if self._runner is None:
             self._runner = self._loop.create_task(self._run())
             self._runner.add_done_callback(self._stopped)
@@ -402,9 +403,9 @@ class Producer:
         now = self._loop.time()
         self._batcher.expire(now, self._buffer.last_failure)
         self._batcher.close_older(now, _TICK_SECONDS)
-        self._batcher.cool_down()
         self._spans.refill()
         for topic in list(self._batcher.topics.values()):
+            topic.cool_down(now)
             if topic.pending:
                 topic.due = True
                 self._pump(topic)

@@ -301,8 +301,6 @@ class Settlement:
         for topic in self.topics.values():
             topic.pending.clear()
             topic.armed = False
-            topic.keyless = 0
-            topic.begin_turn()
 
     def fail_all(self, error: HoldfastError) -> None:
         """Fail all unsettled batches, because the producer stops."""

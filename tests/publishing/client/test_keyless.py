@@ -53,6 +53,5 @@ async def test_steady_traffic_fills_batches_and_a_later_burst_spreads_again(part
     world = World(asyncio.get_running_loop(), 5, 1 << 20, partitions)
     windows = [publish(world, 100) for _ in range(30)]
     assert windows[-10:] == [[1]] * 10
-    for _ in range(10):
-        world.batcher.cool_down()
+    world.topic.cool_down(10.0)
     assert publish(world, 100)[0] >= 6
