@@ -115,6 +115,22 @@ async def test_a_worker_gives_records_back_when_its_calls_turn_slow(bus, sizes, 
     assert relieved == [1] * (40 if keys == 6 else 58)
 
 
+async def test_a_worker_that_turns_slow_keeps_no_job_beside_an_idle_worker(bus) -> None:
+    async def handle(record: Record) -> None:
+        if record.value == b"slow":
+            begun.append(record.offset)
+            await bus.clock.sleep(30)
+
+    begun: list[int] = []
+    for _ in range(3):
+        bus.include(subscriber("t", group="g", ordering="none")(handle))
+    await publish(bus, 600)
+    await bus.settle()
+    await publish(bus, 3, value=b"slow")
+    await bus.advance(1)
+    assert sorted(begun) == [600, 601, 602]
+
+
 @pytest.mark.parametrize(
     "options",
     [{}, {"semantics": "exactly_once"}, {"fair_by": "key"}, {"breaker": Breaker(failures=1, rest=3)}],
