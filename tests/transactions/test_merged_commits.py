@@ -145,6 +145,22 @@ async def test_one_failure_fails_no_other_record(client, test, wire, fault):
     assert {value for value, count in calls.items() if count > 1} <= {b"7"}
 
 
+async def test_of_two_transactions_that_consume_one_record_only_one_is_stored(test):
+    records, both = [], asyncio.Event()
+
+    async def handle(record: Record, tx: Transaction) -> None:
+        records.append(record)
+        if len(records) == 2:
+            both.set()
+        await both.wait()
+        if record is records[1]:
+            tx.consume(records[0])
+        if record in records[:2]:
+            await copy(records[0], tx)
+
+    assert len(await run(test, 2, handle)) == 1
+
+
 async def test_a_part_that_brokers_keep_postponing_holds_up_no_other(test, wire):
     async def postpone(request, send, tries):
         if b"7" in values_of(request) and len(test.records("out")) < 59:

@@ -104,6 +104,11 @@ class MergedCommits:
 
     async def _send(self, merge: _Merge) -> None:
         answers = {part: answer for part, answer in merge.parts.items() if not answer.done()}
+        places = [place for part in answers for _, records in part._consumed.values() for place in records]
+        if len(set(places)) < len(places):
+            # Brokers would settle the record once for both parts. Alone, the second part is refused.
+            merge.send_rest_alone()
+            return
         tries = Tries()
         try:
             results = await self._begin()._send_merged(list(answers), tries) if answers else []
