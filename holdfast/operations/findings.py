@@ -18,6 +18,7 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
+from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.text.plain_text import preview
 from holdfast.text.rounding import duration
@@ -258,8 +259,8 @@ def of_dropped_topics(groups: Sequence[GroupInfo]) -> Iterator[Finding]:
 
 
 def of_both_ends(routes: Sequence[RouteInfo], groups: Sequence[GroupInfo]) -> Iterator[Finding]:
-    """Yield the findings about groups that read a source and the target of one route."""
-    for group, route in product(groups, routes):
+    """Yield the findings about groups that read both ends of a repartitioning, which nobody intends."""
+    for group, route in product(groups, [each for each in routes if is_repartitioning(each.name)]):
         if group.definition and (warning := group.definition.both_ends_in_words(route)):
             title, advice = f"Group {group.name} reads both ends of a route", f"The {warning}."
             yield Finding(

@@ -341,6 +341,22 @@ async def test_a_move_notices_a_worker_that_has_run_meanwhile(bus, test, monkeyp
     assert (await move(bus, "old", "g")).waiting == 0
 
 
+async def test_a_move_notices_a_dead_letter_that_the_route_makes_meanwhile(bus, test, monkeypatch):
+    await bus.create_topic("failed")
+    await bus.create_group("g", GroupDefinition(topics="old"))
+    await start(bus, "old", "new", new_key="json.half", dead_letter="failed")
+    wait = moving._without_members
+
+    async def wait_for_a_last_record(*arguments):
+        await bus.publish("old", {"n": 1})
+        assert await work(test, "old") == [1]
+        return await wait(*arguments)
+
+    monkeypatch.setattr(moving, "_without_members", wait_for_a_last_record)
+    with pytest.raises(FailedPreconditionError, match="1 dead letter"):
+        await move(bus, "old", "g")
+
+
 async def test_a_move_refuses_a_replay_and_too_many_scattered_acks(bus, test, monkeypatch):
     await publish(bus, range(30))
     await work(test, "old", fails=[0], ordering="none")
@@ -391,7 +407,9 @@ async def test_status_lists_each_missing_step_until_it_is_done(bus, test):
         await step()
     assert (await status(bus, "old")).before_deletion == []
     await bus.report_outbox("outbox", "old", 2)
-    assert "set aside 2 rows" in (await status(bus, "old")).before_deletion[0]
+    assert "set aside 2 rows" in (await status(bus, "old")).before_publishers[0]
+    await bus.report_outbox("outbox", "old", 0, age=40)
+    assert "has late rows" in (await status(bus, "old")).before_publishers[0]
 
 
 @pytest.mark.parametrize(
@@ -412,5 +430,13 @@ async def test_a_group_that_reads_both_ends_of_any_route_is_warned(bus, test, ca
     handled = await work(test, topics, where=where)
     assert ("route r copies old into copies, and the group reads both" in caplog.text) == warns
     assert warns == (handled == [1, 1])
+
+
+async def test_the_doctor_reports_both_ends_only_of_a_repartitioning(bus):
+    await start(bus, "old", "new")
+    await bus.create_topic("copies")
+    await bus.set_route("r", "old", to="copies")
+    await bus.create_group("g", GroupDefinition(patterns="*"))
+    await bus.create_group("audit", GroupDefinition(patterns="*", exclude="new"))
     titles = [finding.title for finding in (await check_up(bus, limit=5)).findings]
-    assert ("Group g reads both ends of a route" in titles) == warns
+    assert [title for title in titles if "both ends" in title] == ["Group g reads both ends of a route"]

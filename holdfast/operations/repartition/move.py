@@ -75,12 +75,14 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
         if definition.reads(new):
             return Moved(name, new, earlier=True)
         raise FailedPreconditionError(f"group {name} does not read topic {old}")
-    await _check_movable(bus, route, name, str(definition.where or ""))
+    await _check_movable(bus, route, group)
     group = await _without_members(bus, name, timeout)
     definition = definition_of(group)
     in_old, in_new = await _settled(bus, group, old), await _settled(bus, group, new)
     before_route = await bus.cut()
     await bus.wait_for_route(route.name, timeout=timeout)
+    # The route may have made dead letters during the waits, and the group may have changed.
+    await _check_movable(bus, route, group)
     end = await bus.cut()
 
     first: dict[int, int] = {}
@@ -138,7 +140,8 @@ async def count_failed(bus: Client, route: RouteInfo) -> int:
     return await count_dead_letters(bus, route.dead_letter, f"_route/{route.name}", route.topics[0])
 
 
-async def _check_movable(bus: Client, route: RouteInfo, name: str, where: str) -> None:
+async def _check_movable(bus: Client, route: RouteInfo, group: GroupInfo) -> None:
+    name, where = group.name, str(definition_of(group).where or "")
     reads = Condition(where).variables if where else frozenset()
     if ROUTE in where or ("topic" in reads and route.to not in where) or ("key" in reads and route.new_key):
         raise FailedPreconditionError(

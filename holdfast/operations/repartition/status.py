@@ -36,6 +36,7 @@ async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float =
     route = await find_route(bus, old)
     first = [each async for each in _of_route(bus, route, timeout)]
     first += [each async for each in _of_readers(bus, old, route)]
+    first += [each async for each in _of_outboxes(bus, old)]
     return Status(route.name, route.to, first, first + [each async for each in _of_writers(bus, old, quiet)])
 
 
@@ -63,6 +64,17 @@ async def _of_readers(bus: Client, old: str, route: RouteInfo) -> AsyncIterator[
             )
 
 
+async def _of_outboxes(bus: Client, old: str) -> AsyncIterator[str]:
+    """Name the reported rows for the old topic, which the records of moved publishers would overtake."""
+    activity = await bus.activity()
+    for table, topic, rows in activity.set_aside:
+        if topic == old:
+            yield f"outbox {table!r} has set aside {counted(rows, 'row')} for {old}; resend or delete them"
+    for table, topic, _ in activity.unpublished:
+        if topic == old:
+            yield f"outbox {table!r} has late rows for {old}; its relay's log has the cause"
+
+
 async def _of_writers(bus: Client, old: str, quiet: float) -> AsyncIterator[str]:
     recent = bus.replay_batches(
         old, start=timedelta(seconds=quiet), time_basis="append", linearizable=True, on_missed=lambda _: None
@@ -81,6 +93,3 @@ async def _of_writers(bus: Client, old: str, quiet: float) -> AsyncIterator[str]
     for group in await bus.groups():
         if group.definition and group.definition.dead_letter == old:
             yield f"group {group.name} sends its dead letters to {old}; give it another dead-letter topic"
-    for table, topic, rows in (await bus.activity()).set_aside:
-        if topic == old:
-            yield f"outbox {table!r} has set aside {counted(rows, 'row')} for {old}; resend or delete them"
