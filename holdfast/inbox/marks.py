@@ -130,10 +130,9 @@ class Marks:
         if record.replay:
             mistake, command = "cancel the replay", f"holdfast group replay cancel {record.replay}"
         return MarkExpiredError(
-            f"the inbox has pruned this far (keep={self.keep:g}), so the record may have had its effect. "
+            f"the inbox has pruned this far (keep={self.keep:g}), so a redrive may repeat an effect. "
             f"After a mistake, {mistake}; to rebuild, delete the inbox's rows and start again. "
-            f"Mistake: run `{command}`, and discard these dead letters, because a redrive would run them. "
-            f"Rebuild: {self._rebuild}"
+            f"Mistake: run `{command}`, and discard these dead letters. Rebuild: {self._rebuild}"
         )
 
     def _count_skip(self, record: Record) -> None:

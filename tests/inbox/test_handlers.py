@@ -114,6 +114,7 @@ async def test_a_seek_behind_the_horizon_repeats_nothing_but_a_redrive_runs() ->
                 await test.settle()
             assert effects == [1, 3, 2]
             error = test.dead_letters("dead")[-1].errors[0][1]
+            assert "a redrive may repeat an effect" in error
             assert "After a mistake, seek forward; to rebuild, delete the inbox's rows" in error
 
             with db:
