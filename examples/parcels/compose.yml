@@ -28,6 +28,8 @@ services:
     pull_policy: never
     build: ../..
     restart: unless-stopped
+    # Without this, the broker would tell the other containers that its address is 127.0.0.1.
+    environment: {HOLDFAST_ADVERTISE: "broker:7450"}
     volumes: ["broker:/data"]
   migrate:
     <<: *service
