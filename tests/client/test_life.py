@@ -183,7 +183,7 @@ async def test_acks_before_an_exception_arrive_although_the_member_was_not_close
                 member = await bus.subscribe("t", "g").__aenter__()
                 (record,) = await member.take(1)
                 # The member keeps its acks, as it does during a broker's ack interval.
-                monkeypatch.setattr(member, "_soon", lambda: None)
+                monkeypatch.setattr(member.link, "flush_soon", lambda: None)
                 await bus.publish("t", b"2")
                 record.ack()
                 raise ZeroDivisionError

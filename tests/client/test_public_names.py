@@ -227,6 +227,8 @@ def test_what_a_client_can_do() -> None:
         "discard_record",
         "resolve_records",
         "ready",
+        "handlers",
+        "skip_records",
         "worker_status",
         "start",
         "status",
