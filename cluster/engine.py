@@ -308,6 +308,7 @@ class Engine:
             directory=core.directory.name,
             history=core.journal.history,
             other_histories=core.histories.foreign,
+            is_left_behind=core.versions.is_left_behind,
             parent_histories=() if fence else tuple(parent.history for parent in core.succession.parents),
             fence=fence,
             waits_for_founding=core.rejoin.waits_for_founding,

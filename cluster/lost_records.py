@@ -1,4 +1,4 @@
-"""Reads from a fenced broker's store the records that the promoted standby never got."""
+"""Reads from a broker's store the records that a promoted standby, or another version of the log, lacks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.recovery import apply_rest
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
-from holdfast.storage import archive, delayed, erasures, journal, partitions, rewrites, topics
+from holdfast.storage import archive, delayed, erasures, incarnation, journal, partitions, rewrites, topics
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
@@ -24,23 +24,29 @@ class LostRecords:
         chunks: loads the lost records that the old site has archived.
 
     Attributes:
-        shared_index: the promoted history has the log up to here.
+        other_id: the broker that lacks the records.
+        parent: the promotion that has fenced this broker; None if it has met another version instead.
+        shared_index: the other broker has the log up to here.
         last_index: this broker's log ends here.
 
     Raises:
-        FailedPreconditionError: the broker is not fenced.
+        FailedPreconditionError: the broker is not fenced, and has met no other version of its log.
     """
 
     def __init__(self, w: Writer, node_id: str, chunks: ChunkSource | None = None) -> None:
         successor = read_successor(w)
-        if not successor.fenced:
+        self.parent = Parent.from_proto(successor.parents[0]) if successor.fenced else None
+        if self.parent is not None:
+            self.other_id, self.shared_index = self.parent.node_id, shared_index(w, self.parent)
+        elif (other := incarnation.read_other_version(w)) is not None:
+            self.other_id, self.shared_index = other.node_id, other.shared_index
+        else:
             raise FailedPreconditionError(
-                f"{node_id} is not fenced, so it does not know what a promoted standby lacks. After a "
-                "promotion, run it where it reaches the promoted site, until its log says `fenced`"
+                f"{node_id} is not fenced, and has met no other version of its log, so it does not know what "
+                "the cluster lacks. After a promotion or a start from snapshots, run it where it reaches the "
+                "cluster, until its log names this command"
             )
         self._w, self._reader = w, archive.with_chunks(w, chunks)
-        self.parent = Parent.from_proto(successor.parents[0])
-        self.shared_index = shared_index(w, self.parent)
         self.last_index = journal.read_meta(w).last_index
         # A leader acknowledges entries before this disk knows that they are committed.
         apply_rest(w)
@@ -69,15 +75,15 @@ class LostRecords:
                 )
 
     def describe(self, chunk: ChunkRow) -> str:
-        """Name a chunk's offsets, and say if the standby got some of its records."""
+        """Name a chunk's offsets, and say if the other broker got some of its records."""
         topic = topics.read(self._w, chunk.topic_id)
         offsets = chunk.describe(topic.name if topic else "")
         if chunk.first_appended_at > self.shared_index:
             return offsets
-        return f"{offsets} ({self.parent.node_id} got the first part of these)"
+        return f"{offsets} ({self.other_id} got the first part of these)"
 
     def erased_topics(self) -> list[str]:
-        """Return the topics and patterns of the erases whose end the standby never got."""
+        """Return the topics and patterns of the erases whose end the other broker never got."""
         names: set[str] = set()
         for number, definition in erasures.scan_definitions(self._w):
             progress = log_pb2.ErasureProgress.FromString(erasures.read_progress(self._w, number) or b"")
@@ -87,5 +93,6 @@ class LostRecords:
         return sorted(names)
 
     def waiting(self, topic: TopicRow) -> Iterator[delayed.DelayedRow]:
-        """Yield a topic's delayed records that the standby had not applied."""
-        return (row for row in delayed.scan(self._w, topic.id) if row.number > self.parent.last_delayed)
+        """Yield a topic's delayed records that the standby had not applied; all if there is no standby."""
+        known = 0 if self.parent is None else self.parent.last_delayed
+        return (row for row in delayed.scan(self._w, topic.id) if row.number > known)

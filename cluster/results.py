@@ -165,8 +165,10 @@ class EngineStatus:
     directory: bytes = b""
     #: The id of its log's history; empty until it knows one.
     history: bytes = b""
-    #: The members that had another history when they were last heard.
+    #: The members that had another history, or another version of the log, when they were last heard.
     other_histories: frozenset[str] = frozenset()
+    #: Another version of its log has a leader, and its own has none.
+    is_left_behind: bool = False
     #: The histories that promotions have replaced with this one.
     parent_histories: tuple[bytes, ...] = ()
     #: Why it is fenced after a promotion; empty if it is not.

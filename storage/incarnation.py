@@ -19,6 +19,7 @@ _SEEN = b"incarnations"
 _FIRST_TERM = b"history.first_term"
 _SOURCE = b"history.source"
 _SUCCESSOR = b"history.successor"
+_OTHER_VERSION = b"history.other_version"
 _ABLE = b"levels.able"
 _REMOVED = b"incarnation.removed"
 _ROW = struct.Struct(">16sQI")
@@ -36,6 +37,13 @@ class Incarnation(msgspec.Struct, frozen=True, gc=False):
     directory: bytes
     starts: int
     made_at_level: int = 0
+
+
+class OtherVersion(msgspec.Struct, frozen=True, gc=False):
+    """Names a peer that has another version of the log, and the index up to which both are equal."""
+
+    node_id: str
+    shared_index: int
 
 
 def read(r: Reader) -> Incarnation | None:
@@ -99,8 +107,20 @@ def write_successor(w: Writer, successor: bytes) -> None:
 
 
 def clear_successor(w: Writer) -> None:
-    """Forget the reported promotions, because this directory begins a history of its own."""
+    """Forget reported promotions and other versions, because this directory begins a history of its own."""
     w.delete(Table.META, _SUCCESSOR)
+    w.delete(Table.META, _OTHER_VERSION)
+
+
+def read_other_version(r: Reader) -> OtherVersion | None:
+    """Return the other version of the log that a peer has shown, or None."""
+    value = r.get(Table.META, _OTHER_VERSION)
+    return None if value is None else msgspec.msgpack.decode(value, type=OtherVersion | None)
+
+
+def write_other_version(w: Writer, other: OtherVersion | None) -> None:
+    """Store what ``read_other_version`` returns."""
+    w.put(Table.META, _OTHER_VERSION, msgspec.msgpack.encode(other))
 
 
 def read_removed(r: Reader) -> bytes:

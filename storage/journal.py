@@ -32,7 +32,7 @@ class EntryKind(IntEnum):
     """Names the kinds of log entry."""
 
     COMMAND = 0  # The entry holds operations.
-    NO_OP = 1  # A new leader begins its term with this empty entry.
+    NO_OP = 1  # A new leader begins its term with this entry, which holds at most the leadership's id.
     CONFIGURATION = 4  # The entry holds the members and the feature level.
     # An applied entry without its unused bytes (cluster/erasure/stripping.py). It is never replicated.
     STRIPPED = 5

@@ -137,6 +137,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "restores": (),
     "site_loss": (),
     "site_switch": ("power", "power", "crash", "crash_all", "cut", "split"),
+    "rollbacks": (),
 }
 #: The share of seeds that draw each scenario.
 _SCENARIO_SHARE = 0.03

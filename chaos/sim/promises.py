@@ -40,6 +40,10 @@ PROMISES: dict[str, str] = {
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
     "restore-stops-client": "Publishers and members notice a restore once, and continue.",
     "restore-spoils-records": "A restored cluster stores a retried record, and a transaction's result, once.",
+    # Around old snapshots of disks.
+    "rollback-unnoticed": "A following replay has read the present log, or fails.",
+    "rollback-overwrites": "An acknowledged record on an intact disk stays in the log, or can be exported.",
+    "rollback-false-alarm": "An old snapshot of one disk stops no reader, and makes no broker foreign.",
     # Around a switch of sites.
     "switch-stuck": "An interrupted switch ends with all votes in the new site.",
     "switch-loses-records": "After a switch, every broker has every acknowledged record once.",

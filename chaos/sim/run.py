@@ -36,6 +36,7 @@ from holdfast.chaos.sim.refusals import random_refusals
 from holdfast.chaos.sim.replicas import differing_rows, read_replicas
 from holdfast.chaos.sim.reshaping import Rebalance
 from holdfast.chaos.sim.restores import Restores
+from holdfast.chaos.sim.rollbacks import Rollbacks
 from holdfast.chaos.sim.routing import read_routes, routes_have_caught_up
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenario import Scenario
@@ -84,6 +85,7 @@ _SCRUBS = 8
 _SCENARIOS: dict[str, type[Scenario]] = {
     "lost_disks": LostDisks,
     "restores": Restores,
+    "rollbacks": Rollbacks,
     "site_loss": SiteLoss,
     "site_switch": SiteSwitch,
 }

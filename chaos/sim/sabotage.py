@@ -37,6 +37,7 @@ from holdfast.chaos.sim import (
     receive_bugs,
     replay_bugs,
     restore_bugs,
+    rollback_bugs,
     route_bugs,
     timer_bugs,
 )
@@ -335,6 +336,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *route_bugs.PLANTED,
                 *load_bugs.PLANTED,
                 *restore_bugs.PLANTED,
+                *rollback_bugs.PLANTED,
                 *promotion_bugs.PLANTED,
                 *archive_bugs.PLANTED,
             )

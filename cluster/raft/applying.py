@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration
-from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION
+from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, NO_OP
 from holdfast.cluster.raft.parts import RaftParts
 from holdfast.cluster.raft.state import LEADER
 from holdfast.errors import InternalError
-from holdfast.storage import configuration
+from holdfast.storage import configuration, leaderships
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import scan_states
 from holdfast.v1 import log_pb2
@@ -81,6 +81,8 @@ class Applying(RaftParts):
                     self.topics_index = index
                 if applied.access_changed:
                     self.access_index = index
+            elif command.kind == NO_OP and command.data:
+                leaderships.apply(self.store.writer(), index, term or 0, command.data)
             elif command.kind == CONFIGURATION and not self._apply_configuration(index):
                 break
             # Fault 13: advance whatever the results were. Only a failing store stops at an entry.

@@ -53,6 +53,7 @@ from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster, removed
 from holdfast.cluster.raft.membership.succession import Succession
+from holdfast.cluster.raft.membership.versions import Versions
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.repair import Repair
@@ -107,12 +108,14 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.followers = {}
         self.directory = OwnDirectory(store, node_id, self.envelope.boot_id, settings.max_level)
         self.journal.directory = self.directory.name
+        self.journal.boot_id = self.envelope.boot_id
         self.roster = roster = Roster(self, founding)
         self.released_peers = ReleasedPeers(self, roster)
         self.histories = Histories(self, roster)
+        self.versions = Versions(self, roster, self.histories)
         self.succession = Succession(self, roster, self.histories)
         self.rejoin = Rejoin(self, roster)
-        self.greeting = Greeting(self, self.histories, self.rejoin, self.succession)
+        self.greeting = Greeting(self, self.histories, self.versions, self.rejoin, self.succession)
         self.hand_over = HandOver(self, roster)
         self.changes = Changes(self, roster, self.hand_over)
         self.automatic_changes = AutomaticChanges(
@@ -296,6 +299,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         follower.joining = event.hello.joining
         self.greeting.met(event.hello, event.boot_id)
         self.histories.note_linked(event.node_id)
+        self.versions.note_linked(event.node_id)
         self.roster.identify(follower)
         follower.link_broken = False
         follower.link_fresh = True
@@ -348,7 +352,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             )
         if event.reason == REMOVED:
             raise removed(self.node_id)
-        if event.reason == OTHER_HISTORY:
+        if event.reason == OTHER_HISTORY and not self.versions.check(event.hello):
             self.histories.note_foreign(event.node_id)
         if self.emit is not None:
             self.emit(events.LinkRefused(event.node_id, event.reason, event.message))

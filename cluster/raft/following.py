@@ -23,7 +23,7 @@ class Following(RaftParts):
     def _on_append(
         self, follower: Follower, frame: PeerFrame, now: float, commands: Sequence[bytes] = ()
     ) -> None:
-        if not self.heed_leader(follower, frame.term, now):
+        if not self.heed_leader(follower, frame, now):
             return
         self.snapshots.heard_append(follower.node_id)
         append = frame.append
@@ -113,14 +113,14 @@ class Following(RaftParts):
                 return False
         return True
 
-    def heed_leader(self, follower: Follower, term: int, now: float) -> bool:
-        """Tell whether to follow a leader of ``term``. A deposed leader is told the new term (fault 20)."""
-        current = self._SyncObj__raftCurrentTerm
+    def heed_leader(self, follower: Follower, frame: PeerFrame, now: float) -> bool:
+        """Tell whether to follow the sender of a frame. A deposed leader is told the new term (fault 20)."""
+        term, current = frame.term, self._SyncObj__raftCurrentTerm
         if term < current:
             if self.cures.answer_stale_leader:
                 self.outbox.hold(follower.node_id, self.envelope.append_reply(current, success=False))
             return False
-        if not self.histories.may_follow(follower, now):
+        if not self.histories.may_follow(follower, now) or not self.versions.may_follow(follower, frame):
             return False
         if term == current and self._SyncObj__raftState == LEADER:
             raise LogConflictError(f"{follower.node_id} leads in term {term}, as this broker does")

@@ -22,11 +22,13 @@ from holdfast.cluster.commands import entry_time_us
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.levels import FIRST, mark_store
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, NO_OP, STOCK_NO_OP, Command, Entry
+from holdfast.common.feature_levels import LEADERSHIPS
 from holdfast.errors import InternalError, StorageError
-from holdfast.storage import configuration
+from holdfast.storage import configuration, leaderships
 from holdfast.storage import journal as rows
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.damage import START_OVER, DamagedRowError
+from holdfast.storage.leaderships import Leadership
 from holdfast.storage.port import Reader, Store
 
 _BASE = Command(NO_OP, b"")
@@ -77,6 +79,8 @@ class StoreJournal:
         self._cache_limit = cache_bytes
         #: The name of the data directory, once the node has read or generated it.
         self.directory: bytes | None = None
+        #: The random id of this run of the process. Together with a term, it identifies a leadership.
+        self.boot_id = 0
         self._history = b""
         self.reload()
 
@@ -151,6 +155,23 @@ class StoreJournal:
         """Adopt the history id of a promoted standby, whose log continues this log."""
         self._history = history
 
+    @property
+    def _names_leaderships(self) -> bool:
+        return self.configuration is not None and self.configuration.level >= LEADERSHIPS.level
+
+    def leaderships(self) -> list[Leadership]:
+        """Return the newest leaderships of the whole log, applied or not; none if they are not known."""
+        if not self._names_leaderships:
+            return []
+        try:
+            found = leaderships.read(self._store.writer())
+            for start, term in zip(self._starts, self._terms, strict=True):
+                if start > self.applied_index and (first := self.command(start)).kind == NO_OP and first.data:
+                    found.append(leaderships.begun_by(start, term, first.data))
+        except DamagedRowError:
+            return []  # A table with a gap would look like another version.
+        return found
+
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:
         """Store the configuration notes and the level's format in the same transaction as the entry."""
         self._notes = notes
@@ -210,7 +231,7 @@ class StoreJournal:
         if isinstance(command, bytes):
             if command != STOCK_NO_OP:
                 raise InternalError("PySyncObj appended a command of its own")
-            command = Command(NO_OP, b"")
+            command = Command(NO_OP, self.boot_id.to_bytes(8, "big") if self._names_leaderships else b"")
         if index != self.last_index + 1 or term < self.last_term:
             raise InternalError(
                 f"entry {index} of term {term} does not follow {self.last_index} of term {self.last_term}"

@@ -15,6 +15,7 @@ from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.membership.succession import Succession
+from holdfast.cluster.raft.membership.versions import Versions
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
@@ -31,6 +32,7 @@ class RaftParts(RaftState):
     roster: Roster
     released_peers: ReleasedPeers
     histories: Histories
+    versions: Versions
     succession: Succession
     rejoin: Rejoin
     greeting: Greeting

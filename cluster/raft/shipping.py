@@ -7,6 +7,7 @@ slices the whole tail of the log for every message.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import copy
 from typing import NamedTuple
 
 from holdfast.cluster.raft.followers import Follower
@@ -178,11 +179,14 @@ class Shipper:
                 # The damaged entry is not sent. Heartbeats continue until it is repaired.
                 self._repair.want(damage, needed=True)
                 return False
-        upto, size = item.upto, item.size
+        upto, size, frame = item.upto, item.size, item.frame
+        if follower.probing:
+            # Other followers may share the frame.
+            frame = core.with_leaderships(follower, copy(frame))
         if item.commands:
-            went = core.outbox.send_append(follower.node_id, item.frame, item.commands)
+            went = core.outbox.send_append(follower.node_id, frame, item.commands)
         else:
-            went = core.outbox.send(follower.node_id, item.frame)
+            went = core.outbox.send(follower.node_id, frame)
         if not went:
             return False
         follower.sent_round = core.round
@@ -228,6 +232,7 @@ class Shipper:
         )
         if pause_ms:
             frame.append.pause_ms = pause_ms
+        core.with_leaderships(follower, frame)
         if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
             follower.sent_round = core.round
             follower.told_commit = commit

@@ -142,7 +142,7 @@ class Replication(Protocol):
 
     def follower_has(self, follower: Follower, index: int, now: float, *, counts: bool) -> None: ...
 
-    def heed_leader(self, follower: Follower, term: int, now: float) -> bool: ...
+    def heed_leader(self, follower: Follower, frame: PeerFrame, now: float) -> bool: ...
 
     def note_leader(self, follower: Follower, term: int, claimed_commit: int) -> None: ...
 
@@ -243,7 +243,8 @@ class Snapshots:
             store_bytes=0 if offset else core.store.usage().used,
             stamp_us=sending.stamp_us if last else 0,
         )
-        if not core.outbox.send(follower.node_id, core.envelope.snapshot_chunk(core.term, chunk)):
+        frame = core.with_leaderships(follower, core.envelope.snapshot_chunk(core.term, chunk))
+        if not core.outbox.send(follower.node_id, frame):
             return False
         follower.sent_round = core.round
         follower.told_commit = core.commit_index
@@ -254,7 +255,7 @@ class Snapshots:
         chunk = peer_pb2.SnapshotChunk(round=core.round)
         if sending is not None:
             chunk.snapshot_id = sending.snapshot_id
-        frame = core.envelope.snapshot_chunk(core.term, chunk)
+        frame = core.with_leaderships(follower, core.envelope.snapshot_chunk(core.term, chunk))
         if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
             follower.sent_round = core.round
             follower.told_commit = core.commit_index
@@ -366,7 +367,7 @@ class Snapshots:
     def on_chunk(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         """Take a chunk in order; install after the last one."""
         core = self._core
-        if not self._replication.heed_leader(follower, frame.term, now):
+        if not self._replication.heed_leader(follower, frame, now):
             return
         chunk = frame.snapshot_chunk
         self._replication.note_leader(follower, frame.term, chunk.last_index)

@@ -20,11 +20,12 @@ from holdfast.cluster.raft.cures import Cures
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
-from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command
+from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command, PeerFrame
 from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.voter_identity import OwnDirectory
 from holdfast.cluster.results import Role
+from holdfast.storage import leaderships
 from holdfast.storage.port import Store
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
@@ -162,6 +163,12 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def skips_heartbeat(self, follower: Follower) -> bool:
         """Tell whether a heartbeat would only wait in memory, behind other frames for a slow standby."""
         return follower.standby and self.transport.backlog(follower.node_id) > 0
+
+    def with_leaderships(self, follower: Follower, frame: PeerFrame) -> PeerFrame:
+        """Add this leader's leaderships to a frame, unless the follower has accepted its log."""
+        if follower.probing:
+            frame.leaderships = leaderships.encode(self.journal.leaderships())
+        return frame
 
     def confirmed_index(self, follower: Follower) -> int | None:
         """Return the index that a follower has confirmed to this leader, or None before its first ack.

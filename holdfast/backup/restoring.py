@@ -33,7 +33,17 @@ from holdfast.cluster.state.digest import live_states, read_digests
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import ConfigurationError, DataDirectoryError, StorageError
 from holdfast.file_stores.port import Target
-from holdfast.storage import access, configuration, delayed, erasures, identity, journal, partitions, snapshot
+from holdfast.storage import (
+    access,
+    configuration,
+    delayed,
+    erasures,
+    identity,
+    journal,
+    leaderships,
+    partitions,
+    snapshot,
+)
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.data_directory import finish_restore
 from holdfast.storage.directory_lock import holds_restore
@@ -289,7 +299,9 @@ class _Restoring:
             if row.kind == journal.EntryKind.COMMAND:
                 self._archived.before_applying(w, row.command)
                 self._machine.apply(w, row.index, row.command)
-            elif row.kind != journal.EntryKind.NO_OP:
+            elif row.kind == journal.EntryKind.NO_OP:
+                leaderships.apply(w, row.index, row.term, row.command)
+            else:
                 configuration.write_applied(w, StoredConfiguration(row.index, row.command))
                 self._machine.reset()
             last, term = row.index, row.term

@@ -248,7 +248,7 @@ class PartitionOffsets(_message.Message):
     def __init__(self, offsets: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class ReplayRequest(_message.Message):
-    __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins", "skips_removed", "history", "reached")
+    __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins", "skips_removed", "history", "reached", "log_version")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -265,6 +265,7 @@ class ReplayRequest(_message.Message):
     SKIPS_REMOVED_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     REACHED_FIELD_NUMBER: _ClassVar[int]
+    LOG_VERSION_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partitions: _containers.RepeatedScalarFieldContainer[int]
     start: Position
@@ -281,10 +282,11 @@ class ReplayRequest(_message.Message):
     skips_removed: bool
     history: bytes
     reached: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
-    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ..., skips_removed: bool = ..., history: _Optional[bytes] = ..., reached: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ...) -> None: ...
+    log_version: bytes
+    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ..., skips_removed: bool = ..., history: _Optional[bytes] = ..., reached: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., log_version: _Optional[bytes] = ...) -> None: ...
 
 class ReplayMergedRequest(_message.Message):
-    __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history", "joins", "skips_removed")
+    __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history", "joins", "skips_removed", "log_version")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -298,6 +300,7 @@ class ReplayMergedRequest(_message.Message):
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     JOINS_FIELD_NUMBER: _ClassVar[int]
     SKIPS_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    LOG_VERSION_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     start: Position
     end: Position
@@ -311,10 +314,11 @@ class ReplayMergedRequest(_message.Message):
     history: bytes
     joins: bool
     skips_removed: bool
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., follow: bool = ..., extend: bool = ..., history: _Optional[bytes] = ..., joins: bool = ..., skips_removed: bool = ...) -> None: ...
+    log_version: bytes
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., follow: bool = ..., extend: bool = ..., history: _Optional[bytes] = ..., joins: bool = ..., skips_removed: bool = ..., log_version: _Optional[bytes] = ...) -> None: ...
 
 class ReplayResponse(_message.Message):
-    __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed", "missed", "order")
+    __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed", "missed", "order", "log_version")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
@@ -322,6 +326,7 @@ class ReplayResponse(_message.Message):
     UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
     ORDER_FIELD_NUMBER: _ClassVar[int]
+    LOG_VERSION_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     progress: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
@@ -329,7 +334,8 @@ class ReplayResponse(_message.Message):
     unconfirmed: bool
     missed: int
     order: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., caught_up: bool = ..., unconfirmed: bool = ..., missed: _Optional[int] = ..., order: _Optional[_Iterable[int]] = ...) -> None: ...
+    log_version: bytes
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., caught_up: bool = ..., unconfirmed: bool = ..., missed: _Optional[int] = ..., order: _Optional[_Iterable[int]] = ..., log_version: _Optional[bytes] = ...) -> None: ...
 
 class PartitionProgress(_message.Message):
     __slots__ = ("partition", "next_offset", "log_end_offset", "topic", "topic_id")

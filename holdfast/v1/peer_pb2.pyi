@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class PeerFrame(_message.Message):
-    __slots__ = ("term", "boot_id", "hello", "append", "append_reply", "vote_request", "vote_reply", "snapshot_chunk", "snapshot_reply", "forward_request", "forward_reply", "read_index_request", "read_index_reply", "timeout_now", "forward_requests", "forward_replies", "join_query", "join_reply", "row_request", "row_reply")
+    __slots__ = ("term", "boot_id", "hello", "append", "append_reply", "vote_request", "vote_reply", "snapshot_chunk", "snapshot_reply", "forward_request", "forward_reply", "read_index_request", "read_index_reply", "timeout_now", "forward_requests", "forward_replies", "join_query", "join_reply", "row_request", "row_reply", "leaderships")
     TERM_FIELD_NUMBER: _ClassVar[int]
     BOOT_ID_FIELD_NUMBER: _ClassVar[int]
     HELLO_FIELD_NUMBER: _ClassVar[int]
@@ -29,6 +29,7 @@ class PeerFrame(_message.Message):
     JOIN_REPLY_FIELD_NUMBER: _ClassVar[int]
     ROW_REQUEST_FIELD_NUMBER: _ClassVar[int]
     ROW_REPLY_FIELD_NUMBER: _ClassVar[int]
+    LEADERSHIPS_FIELD_NUMBER: _ClassVar[int]
     term: int
     boot_id: int
     hello: Hello
@@ -49,10 +50,11 @@ class PeerFrame(_message.Message):
     join_reply: JoinReply
     row_request: RowRequest
     row_reply: RowReply
-    def __init__(self, term: _Optional[int] = ..., boot_id: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., forward_request: _Optional[_Union[ForwardRequest, _Mapping]] = ..., forward_reply: _Optional[_Union[ForwardReply, _Mapping]] = ..., read_index_request: _Optional[_Union[ReadIndexRequest, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward_requests: _Optional[_Union[ForwardRequests, _Mapping]] = ..., forward_replies: _Optional[_Union[ForwardReplies, _Mapping]] = ..., join_query: _Optional[_Union[JoinQuery, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., row_request: _Optional[_Union[RowRequest, _Mapping]] = ..., row_reply: _Optional[_Union[RowReply, _Mapping]] = ...) -> None: ...
+    leaderships: bytes
+    def __init__(self, term: _Optional[int] = ..., boot_id: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., forward_request: _Optional[_Union[ForwardRequest, _Mapping]] = ..., forward_reply: _Optional[_Union[ForwardReply, _Mapping]] = ..., read_index_request: _Optional[_Union[ReadIndexRequest, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward_requests: _Optional[_Union[ForwardRequests, _Mapping]] = ..., forward_replies: _Optional[_Union[ForwardReplies, _Mapping]] = ..., join_query: _Optional[_Union[JoinQuery, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., row_request: _Optional[_Union[RowRequest, _Mapping]] = ..., row_reply: _Optional[_Union[RowReply, _Mapping]] = ..., leaderships: _Optional[bytes] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_version", "cluster_id", "node_id", "software_version", "client_address", "max_level", "directory", "starts", "history", "configuration_index", "made_at_level", "refusal", "last_index", "peer_address", "joining", "tls", "term", "commit_index", "site", "parents", "fenced")
+    __slots__ = ("protocol_version", "cluster_id", "node_id", "software_version", "client_address", "max_level", "directory", "starts", "history", "configuration_index", "made_at_level", "refusal", "last_index", "peer_address", "joining", "tls", "term", "commit_index", "site", "parents", "fenced", "leaderships", "committed_index", "has_leader")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -74,6 +76,9 @@ class Hello(_message.Message):
     SITE_FIELD_NUMBER: _ClassVar[int]
     PARENTS_FIELD_NUMBER: _ClassVar[int]
     FENCED_FIELD_NUMBER: _ClassVar[int]
+    LEADERSHIPS_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    HAS_LEADER_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     cluster_id: str
     node_id: str
@@ -95,7 +100,10 @@ class Hello(_message.Message):
     site: str
     parents: _containers.RepeatedCompositeFieldContainer[_log_pb2.ParentHistory]
     fenced: bool
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: bool = ...) -> None: ...
+    leaderships: bytes
+    committed_index: int
+    has_leader: bool
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: bool = ..., leaderships: _Optional[bytes] = ..., committed_index: _Optional[int] = ..., has_leader: bool = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "term", "command", "kind")

@@ -56,7 +56,8 @@ def append_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> list[b
         else:
             between.append(command)
         between.append(heads[2 * place + 1])
-    parts.append(b"".join((*between, last)))
+    end = peer_pb2.PeerFrame(leaderships=frame.leaderships).SerializeToString()
+    parts.append(b"".join((*between, last, end)))
     return [part for part in parts if part]
 
 

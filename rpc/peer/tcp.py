@@ -45,7 +45,8 @@ from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
 
-HELLO_BYTES = 4096
+#: Releases before 0.7 take 4096 bytes. The rest is for the leaderships, which begin at feature level 7.
+HELLO_BYTES = 6144
 HANDSHAKE_SECONDS = 5.0
 MAX_PENDING = 32
 _POLL_BYTES = 4 << 20  # This limits one poll's read from a peer, so that other peers do not wait.

@@ -29,7 +29,7 @@ from holdfast.errors import (
 )
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.peer.tcp import HELLO_BYTES
-from holdfast.storage import configuration, incarnation, journal, topics
+from holdfast.storage import configuration, incarnation, journal, leaderships, topics
 from holdfast.storage.identity import open_store
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.v1 import peer_pb2
@@ -504,7 +504,9 @@ def test_a_fence_ends_open_replays(make):
 
 def test_all_parents_fit_into_a_handshake():
     parent = Parent(bytes(16), *[2**63] * 4, "n" * 63, bytes(16), 2**63, ("a" * 63, "b" * 63), bytes(16))
-    assert peer_pb2.Hello(parents=[parent.to_proto()] * MAX_PARENTS).ByteSize() < HELLO_BYTES - 1500
+    table = leaderships.encode([leaderships.UNNAMED] * leaderships.MAX_LEADERSHIPS)
+    hello = peer_pb2.Hello(parents=[parent.to_proto()] * MAX_PARENTS, leaderships=table)
+    assert hello.ByteSize() < HELLO_BYTES - 1500
 
 
 @pytest.mark.slow

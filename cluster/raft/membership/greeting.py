@@ -11,8 +11,9 @@ from holdfast.cluster.ports import Refusal
 from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.succession import Succession
+from holdfast.cluster.raft.membership.versions import Versions
 from holdfast.cluster.raft.state import RaftState
-from holdfast.storage import incarnation
+from holdfast.storage import incarnation, leaderships
 from holdfast.storage.incarnation import Incarnation
 from holdfast.v1 import peer_pb2
 
@@ -33,9 +34,17 @@ OLD_COPY = "OLD_COPY"
 class Greeting:
     """This node's part in handshakes, and its memory of the data directories of others."""
 
-    def __init__(self, core: RaftState, histories: Histories, rejoin: Rejoin, succession: Succession) -> None:
+    def __init__(
+        self,
+        core: RaftState,
+        histories: Histories,
+        versions: Versions,
+        rejoin: Rejoin,
+        succession: Succession,
+    ) -> None:
         self._core = core
         self._histories = histories
+        self._versions = versions
         self._rejoin = rejoin
         self._succession = succession
         with core.store.read() as reader:
@@ -60,6 +69,9 @@ class Greeting:
             parents=self._succession.parents,
             fenced=bool(self._succession.fence),
             site=core.settings.site,
+            leaderships=leaderships.encode(core.journal.leaderships()),
+            committed_index=core.commit_index,
+            has_leader=core.leader_id is not None,
         )
 
     def _was_member(self) -> bool:
@@ -92,6 +104,8 @@ class Greeting:
         if self._histories.differs(hello):
             self._histories.note_foreign(hello.node_id)
             return Refusal(OTHER_HISTORY, self._histories.explain(hello))
+        if other_version := self._versions.check(hello):
+            return Refusal(OTHER_HISTORY, other_version)
         if self.was_removed(hello):
             return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
         if self.is_stranger(hello.node_id, hello):

@@ -1,4 +1,4 @@
-"""``holdfast export-lost``: saves the records of a fenced broker that the promoted standby never got."""
+"""``holdfast export-lost``: saves the records that only a fenced or foreign broker has."""
 
 from __future__ import annotations
 
@@ -25,13 +25,14 @@ if TYPE_CHECKING:
 
 def export_lost(
     data_dir: Annotated[
-        Path, typer.Argument(metavar="DIR", help="The data directory of a fenced broker, which is stopped.")
+        Path, typer.Argument(metavar="DIR", help="The data directory of the broker, which is stopped.")
     ],
     folder: Annotated[Path, typer.Option("--to", metavar="FOLDER", help="A new or empty folder.")],
     as_json: Json = False,
 ) -> None:
-    """Export the records that a promoted standby never got.
+    """Export the records that a promotion, or a start from old snapshots, has lost.
 
+    Run it on a broker that is fenced, or that is foreign because the others went back to snapshots.
     The command writes TOPIC.ndjson for `holdfast import`, and delayed/TOPIC.ndjson for records that were not
     due yet. It does not change the broker's data. Use the old broker with the longest log.
     """
@@ -75,15 +76,17 @@ def _print_summary(
 ) -> None:
     for name, count in files.items():
         say(f"{name}: {counted(count, 'record')}")
-    say(f"exported {counted(sum(files.values()), 'record')} that {lost.parent.node_id} never got")
+    say(f"exported {counted(sum(files.values()), 'record')} that {lost.other_id} never got")
     note(f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}")
     if files:
-        note("publishers may have retried the newest records at the promoted site; check before you import")
+        note("publishers may have retried the newest records in the cluster; check before you import")
+    if lost.parent is None and any(Path(name).parent.name == "delayed" for name in files):
+        note(f"the folder delayed has all waiting records, and {lost.other_id} may have the older ones too")
     for name in sorted(compacted):
         note(f"warning: {name} is compacted, so an import replaces newer values of the same keys")
     if erased:
         note(
-            f"warning: {lost.parent.node_id} missed erases in {', '.join(erased)}, so erased records may be "
+            f"warning: {lost.other_id} missed erases in {', '.join(erased)}, so erased records may be "
             "readable again; repeat those erases after the import"
         )
 

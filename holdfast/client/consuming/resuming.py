@@ -89,6 +89,8 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._history_changes = connection.history.changes
         #: The history of the last broker that has answered.
         self._history_id = b""
+        #: The version of the log that the replay has read in that history. Only brokers understand it.
+        self._log_version = b""
         #: Exact bounds of event time; brokers promise whole batches only.
         self._window = event_window(request)
 
@@ -105,7 +107,8 @@ class ResumingReplay(ABC, Generic[_Request]):
             on_missed: replaces the warning that retention has removed records from the start time on.
 
         Raises:
-            HistoryChangedError: the cluster was restored, and the replay had begun or names offsets.
+            HistoryChangedError: the cluster was restored, and the replay had begun or names offsets; or
+                the brokers' disks went back to snapshots, and lack a part of the log that it has read.
                 After a promotion, a replay that had begun fails only if it includes lost records.
             HoldfastError: refused, or no broker could be read from for ``timeout`` seconds.
         """
@@ -127,6 +130,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                     # Only a broker that has caught up with its leader knows where the histories part.
                     request.history, request.linearizable = self._history_id, True
                     self._name_reached(request)
+                request.log_version = b"" if promoted else self._log_version
                 history_id, changes = connection.history.id, connection.history.changes
                 call = endpoint.replay(request)
                 if self._follow:
@@ -149,6 +153,8 @@ class ResumingReplay(ABC, Generic[_Request]):
                     if not answered:
                         connection.near.note_reading(endpoint)
                         self._history_id, self._history_changes = history_id or connection.history.id, changes
+                    if promoted or response.rest.log_version:
+                        self._log_version = response.rest.log_version
                     answered = True
                     yield Heard(reconnected)
                     for batch in self._take(response):
@@ -178,7 +184,8 @@ class ResumingReplay(ABC, Generic[_Request]):
                 if call is not None:
                     call.cancel()
                 del call, watch  # it would keep gRPC alive while this waits
-            if promoted and not answered and isinstance(error, _LACKS):
+            is_rolled_back = error.metadata.get("field") == "log_version"
+            if is_rolled_back or (promoted and not answered and isinstance(error, _LACKS)):
                 raise connection.history.error(f"the replay of {self._name} cannot continue: {error}")
             if not error.retriable and not self._lags(error):
                 raise error

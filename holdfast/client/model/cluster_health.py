@@ -172,7 +172,9 @@ def view_of(nodes: Mapping[str, Node]) -> StatusView:
 def _has_another_history(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
     status = node.status
     if status is not None and status.history and leader.history:
-        return status.history != leader.history
+        # After a start from old snapshots, two versions of the log have the same id.
+        is_refused = not status.leader_id and leader.node_id in status.other_histories
+        return status.history != leader.history or is_refused
     if status is not None and status.joining:
         return False  # it was emptied since the leader last heard it
     return node.node_id in leader.other_histories or (

@@ -18,6 +18,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.consume.decoding import BatchDecoder, add_records
 from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, replay_response
 from holdfast.rpc.services.consume.replay_options import check_options
+from holdfast.rpc.services.consume.version_check import VersionCheck
 from holdfast.storage import journal, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -45,11 +46,13 @@ class MergedReading:
         request: bus_pb2.ReplayMergedRequest,
         settings: DeliverySettings,
         now_us: int,
+        version: VersionCheck,
         *,
         confirmed: bool,
     ) -> None:
         self._request = request
         self._settings = settings
+        self._version = version
         self._confirmed = confirmed
         self._names, self._patterns = _sources(request)
         self._window, self.max_bytes, self._decoder = check_options(request, settings, now_us)
@@ -90,6 +93,7 @@ class MergedReading:
             LimitExceededError: there are too many partitions.
         """
         request = self._request
+        self._version.advance(reader)
         for position in (request.start, request.end):
             if position.HasField("cut"):
                 check_cut(reader, position.cut)
@@ -194,6 +198,7 @@ class MergedReading:
 
     def _message(self, parts: Parts, response: bus_pb2.ReplayResponse, offsets: dict[Span, int]) -> bytes:
         response.caught_up, response.unconfirmed = self.ended, not self._confirmed
+        response.log_version = self._version.version
         for span, offset in offsets.items():
             ref = span.ref
             response.progress.add(

@@ -43,6 +43,7 @@ from holdfast.rpc.services.consume.decoding import add_records
 from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, replay_response
 from holdfast.rpc.services.consume.merged_reading import MergedReading
 from holdfast.rpc.services.consume.replay_options import check_options
+from holdfast.rpc.services.consume.version_check import VersionCheck
 from holdfast.storage import partitions, topics
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow
@@ -126,8 +127,11 @@ class ReplayService(Service):
         with self._admitted():
             timeout = self._timeout(context)
             confirmed = await self._catch_up(timeout, needed=request.linearizable)
+            version = VersionCheck(request.log_version, confirmed=confirmed)
+            await self._check_version(version, follows=request.follow)
             topic = await self._topics.find(request.topic, timeout)
-            reading = _Reading(request, topic, self._settings, self._clock.wall_us(), confirmed=confirmed)
+            now_us = self._clock.wall_us()
+            reading = _Reading(request, topic, self._settings, now_us, version, confirmed=confirmed)
             with self._bridge.watch(reading.keys if request.follow else ()) as watch:
                 # After the watch began, so that nothing falls between the two.
                 try:
@@ -170,6 +174,7 @@ class ReplayService(Service):
                     else:
                         touched = await watch.wait(self._settings.idle_check)
                         reading.touch(touched or reading.keys)
+                        await self._check_version(version, follows=request.follow)
 
     # A grant that fits a pattern as if it were a name fits all names that the pattern fits.
     @call(
@@ -186,12 +191,15 @@ class ReplayService(Service):
         """
         with self._admitted(), self._bridge.watch() as watch, ExitStack() as stack:
             confirmed = await self._catch_up(self._timeout(context), needed=request.linearizable)
-            reading = MergedReading(request, self._settings, self._clock.wall_us(), confirmed=confirmed)
+            version = VersionCheck(request.log_version, confirmed=confirmed)
+            now_us = self._clock.wall_us()
+            reading = MergedReading(request, self._settings, now_us, version, confirmed=confirmed)
             egress = self._egress.stream(context.peer())
             if request.follow:
                 # A new topic touches no partition that is watched.
                 stack.callback(self._bridge.listen(lambda _: watch.wake()))
             while True:
+                await self._check_version(version, follows=request.follow)
                 with _cut_may_lie_ahead(confirmed=confirmed):
                     refs = await self._read(reading.choose)
                 for at in range(0, len(refs), _PARTITIONS_PER_TURN):
@@ -262,6 +270,21 @@ class ReplayService(Service):
         await bridge.settle(timeout)
         return False
 
+    async def _check_version(self, version: VersionCheck, *, follows: bool) -> None:
+        """Check that a replay may go on in this broker's version of the log.
+
+        Raises:
+            HoldfastError: as ``VersionCheck.check``.
+            NoLeaderError: the replay would wait for ever, because only another version gets new records.
+        """
+        has_leader = self._bridge.progress.leader_id is not None
+        if follows and not has_leader and self._node.engine.status().is_left_behind:
+            raise NoLeaderError("the cluster has another version of the log; use another broker")
+        if version.is_pending:
+            if has_leader and not version.confirmed:
+                version.confirmed = await self._catch_up(self._settings.call_timeout, needed=False)
+            await self._read(version.advance)
+
     def _next_message(self, reading: _Reading, egress: EgressStream) -> bytes | None:
         try:
             with self._store.read() as reader:
@@ -299,6 +322,7 @@ class _Reading:
         topic: TopicRow,
         settings: DeliverySettings,
         now_us: int,
+        version: VersionCheck,
         *,
         confirmed: bool,
     ) -> None:
@@ -310,6 +334,7 @@ class _Reading:
         self._checks: Lookups[Reached, bool] = Lookups()
         self._request = request
         self._settings = settings
+        self._version = version
         self._confirmed = confirmed
         self._follow = request.follow
         self._window, self._max_bytes, self._decoder = check_options(request, settings, now_us)
@@ -397,6 +422,8 @@ class _Reading:
             return None
         if not self._announced:
             response.missed = self._window.missed
+        self._version.advance(reader)
+        response.log_version = self._version.version
         self._announced = True
         self._caught_up = self._caught_up or caught_up
         response.caught_up = self._caught_up

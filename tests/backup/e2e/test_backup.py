@@ -24,7 +24,7 @@ from holdfast.errors import DataDirectoryError, FailedPreconditionError, Storage
 from holdfast.file_stores.targets import Directory
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
-from holdfast.storage import identity, journal
+from holdfast.storage import identity, journal, leaderships
 from holdfast.storage.port import Reader, Table
 from tests.support.waiting import eventually
 
@@ -60,6 +60,7 @@ def state(r: Reader) -> dict[tuple[str, bytes], bytes]:
     }
     for key in r.scan_keys(Table.REFS):
         found["journal", key] = journal.verified_value(r, key)
+    found["leaderships", b""] = leaderships.encode(leaderships.read(r))
     return found
 
 
@@ -127,6 +128,19 @@ async def test_every_state_on_the_way_comes_back(tmp_path: Path) -> None:
         done = restore(backup, tmp_path / f"at{index}", index=index)
         assert done.index == index
         assert restored_state(tmp_path / f"at{index}") == states[index]
+
+
+@pytest.mark.slow
+async def test_a_restore_knows_the_leaderships_after_its_base(tmp_path: Path) -> None:
+    for number in range(2):
+        async with running(tmp_path / "live") as (broker, bus):
+            await bus.create_topic(f"t{number}")
+            await bus.backup(tmp_path / "backup")
+            index, found = await now(broker)
+    assert [bool(point.tables) for point in points(tmp_path / "backup")] == [True, False]
+    assert len(leaderships.decode(found["leaderships", b""])) == 2
+    assert restore(tmp_path / "backup", tmp_path / "restored").index == index
+    assert restored_state(tmp_path / "restored") == found
 
 
 async def test_revoked_tokens_come_back_unless_all_are_left_out(tmp_path: Path) -> None:

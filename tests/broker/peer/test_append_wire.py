@@ -47,6 +47,9 @@ def test_the_bytes_are_protobufs(made: tuple[peer_pb2.PeerFrame, peer_pb2.PeerFr
     assert b"".join(append_parts(bare, commands)) == whole.SerializeToString()
     assert b"".join(frame_parts(bare, commands)) == encode_frame(whole)
     assert open_append(whole.SerializeToString()) == (bare, commands)
+    whole.leaderships = bare.leaderships = b"table"
+    assert b"".join(append_parts(bare, commands)) == whole.SerializeToString()
+    assert open_append(whole.SerializeToString()) is None
 
 
 @given(appends(), st.data())

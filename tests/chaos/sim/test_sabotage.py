@@ -88,6 +88,7 @@ WANTED: dict[str, set[str]] = {
     "releases apply one log by different rules": {"rule_without_level"},
     "a record is used up twice": {"settle_twice", "transaction_forgets"},
     "clients of a restored cluster": {"client_ignores_history", "old_acks_count"},
+    "disks go back to snapshots": {"any_version", "reader_unchecked"},
     "a standby is promoted": {"old_site_not_fenced", "promotion_skips_tail"},
     "grants and tokens": {"snapshot_without_access"},
     "cuts": {"cut_too_early", "cut_too_late", "cut_by_topic", "trim_forgets_cuts"},
