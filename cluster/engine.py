@@ -309,6 +309,7 @@ class Engine:
             history=core.journal.history,
             other_histories=core.histories.foreign,
             is_left_behind=core.versions.is_left_behind,
+            refused_copies=core.newcomers.refused_copies(),
             parent_histories=() if fence else tuple(parent.history for parent in core.succession.parents),
             fence=fence,
             waits_for_founding=core.rejoin.waits_for_founding,
@@ -319,7 +320,7 @@ class Engine:
 
     def configuration(self) -> Configuration:
         """Return the newest configuration in this node's log, or that of its settings; from any thread."""
-        return self.core.roster.configuration
+        return self.core.roster.located
 
     def waits_below(self, index: int) -> bool:
         """Tell the simulator whether a caller waits for an entry at or below ``index``."""
@@ -337,6 +338,7 @@ class Engine:
         if not self._started:
             self._started = True
             self.core.directory.record_start()
+            self.core.roster.moves.remember()
             self.core.persist_store()
             self._transport.start()
 

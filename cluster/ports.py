@@ -86,6 +86,10 @@ class PeerActive:
 TransportEvent = PeerConnected | PeerDisconnected | PeerMessage | PeerActive | PeerRefused
 
 
+#: The reason of a refusal that may end at any moment: another process has the peer's name.
+IN_USE = "IN_USE"
+
+
 @dataclass(frozen=True, slots=True)
 class Refusal:
     """The reason for refusing a link, which is sent to the peer."""

@@ -122,8 +122,9 @@ def explain_fence(node_id: str, successor: log_pb2.Successor) -> str:
     parent = successor.parents[0]
     return (
         f"{node_id} is fenced, because the standby {parent.node_id} was promoted at log entry "
-        f"{parent.last_index}. {node_id} serves no clients and keeps its data. Stop it, and save the records "
-        f"that {parent.node_id} lacks with `holdfast export-lost`"
+        f"{parent.last_index}. {node_id} holds another version of this cluster, so it serves no clients and "
+        f"keeps its data. Stop it, and save the records that {parent.node_id} lacks with "
+        "`holdfast export-lost`"
     )
 
 

@@ -169,6 +169,8 @@ class EngineStatus:
     other_histories: frozenset[str] = frozenset()
     #: Another version of its log has a leader, and its own has none.
     is_left_behind: bool = False
+    #: The name and the peer address of each process that was refused because the original answers.
+    refused_copies: tuple[tuple[str, str], ...] = ()
     #: The histories that promotions have replaced with this one.
     parent_histories: tuple[bytes, ...] = ()
     #: Why it is fenced after a promotion; empty if it is not.

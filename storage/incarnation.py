@@ -22,6 +22,7 @@ _SUCCESSOR = b"history.successor"
 _OTHER_VERSION = b"history.other_version"
 _ABLE = b"levels.able"
 _REMOVED = b"incarnation.removed"
+_NAMED = b"members.named"
 _ROW = struct.Struct(">16sQI")
 
 
@@ -74,6 +75,17 @@ def read_seen(r: Reader) -> dict[str, Incarnation]:
 def write_seen(w: Writer, seen: dict[str, Incarnation]) -> None:
     """Store the incarnations that other brokers have reported."""
     w.put(Table.META, _SEEN, msgspec.msgpack.encode(seen))
+
+
+def read_named(r: Reader) -> dict[str, str]:
+    """Return the peer addresses that the setting `members` gave before this broker moved, by node id."""
+    value = r.get(Table.META, _NAMED)
+    return {} if value is None else msgspec.msgpack.decode(value, type=dict[str, str])
+
+
+def write_named(w: Writer, addresses: dict[str, str]) -> None:
+    """Store what ``read_named`` returns."""
+    w.put(Table.META, _NAMED, msgspec.msgpack.encode(addresses))
 
 
 def read_first_term(r: Reader) -> int:

@@ -134,6 +134,8 @@ class SimNode:
     max_level: int = 0
     #: Its setting ``site``, which takes effect at its next start.
     site: str = ""
+    #: Its setting ``members`` with addresses, which takes effect at its next start. None: the founders.
+    named: Configuration | None = None
     #: Its next turn is to be computed anew: it has turned, or was asked something.
     touched: bool = True
     #: When it has something to do though nothing arrives, in the world's time.
@@ -278,15 +280,19 @@ class SimCluster:
         settings = replace(self.settings, site=node.site) if node.site else self.settings
         if node.max_level:
             settings = replace(settings, max_level=node.max_level)
+        members = node.named or founding(founders)
+        own = node.named.member(node_id) if node.named else None
+        own = own or Member(node_id, address_of(node_id), peer_address_of(node_id))
+        peers = {member.node_id: member.peer for member in members.members}
         node.transport = SimTransport(
-            node_id, self.network, node.clock, founders, first_release=node.max_level == FIRST
+            node_id, self.network, node.clock, peers, own, first_release=node.max_level == FIRST
         )
         try:
             node.engine = Engine(
                 settings=settings,
                 node_id=node_id,
-                members=founders,
-                own=Member(node_id, address_of(node_id), peer_address_of(node_id)),
+                members=members,
+                own=own,
                 store=node.store,
                 transport=node.transport,
                 clock=node.clock,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from holdfast.chaos.sim.world import NodeClock, World
+from holdfast.cluster.configuration import Member
 from holdfast.cluster.ports import (
     Greeter,
     PeerActive,
@@ -284,27 +285,29 @@ class SimNetwork:
             link.last_arrival = 0.0
             link.heard = False
             self._transports[two].push(
-                PeerConnected(one, f"{one}.client:1", self._hello(one), self._transports[one].boot_id)
+                PeerConnected(one, f"{one}.client:1", self.hello(one), self._transports[one].boot_id)
             )
 
-    def _hello(self, node_id: str) -> peer_pb2.Hello:
+    def hello(self, node_id: str) -> peer_pb2.Hello:
+        """Return the handshake of a node that is up."""
         greeter = self._transports[node_id].greeter
         if greeter is None or self._transports[node_id].first_release:
             return peer_pb2.Hello(node_id=node_id)
         hello = greeter.hello()
         hello.node_id = node_id
-        hello.client_address, hello.peer_address = address_of(node_id), peer_address_of(node_id)
+        own = self._transports[node_id].own
+        hello.client_address, hello.peer_address = own.client, own.peer
         return hello
 
     def _shake_hands(self, a: str, b: str) -> bool:
         """Whether both want the link; one that is refused is told."""
         for one, two in ((a, b), (b, a)):
             host = self._transports[two].greeter
-            refusal = host and host.refusal(self._hello(one), self._transports[one].boot_id)
+            refusal = host and host.refusal(self.hello(one), self._transports[one].boot_id)
             if refusal:
                 if not self._transports[two].first_release:  # which just hangs up
                     self._transports[one].push(
-                        PeerRefused(two, refusal.reason, refusal.message, self._hello(two))
+                        PeerRefused(two, refusal.reason, refusal.message, self.hello(two))
                     )
                 return False
         return True
@@ -398,14 +401,16 @@ class SimTransport:
     """The transport port of one node's process.
 
     Attributes:
-        peers: whom it calls: those of the settings, then those of the log.
+        peers: whom it calls: those of the settings, then those of the log. Links ignore the addresses.
+        own: the addresses that it tells its peers.
         first_release: it says of itself what brokers of the first release do.
     """
 
     node_id: str
     network: SimNetwork
     clock: NodeClock
-    peers: Collection[str]
+    peers: Mapping[str, str]
+    own: Member
     first_release: bool = False
     inbox: list[TransportEvent] = field(default_factory=list)
     closed: bool = False
@@ -421,7 +426,7 @@ class SimTransport:
         return node_id in self.peers
 
     def set_peers(self, peers: Mapping[str, str]) -> None:
-        self.peers = frozenset(peers)
+        self.peers = dict(peers)
         self.network.dial(self.node_id)
 
     def disconnect(self, node_id: str, why: str) -> None:

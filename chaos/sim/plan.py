@@ -138,6 +138,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "site_loss": (),
     "site_switch": ("power", "power", "crash", "crash_all", "cut", "split"),
     "rollbacks": (),
+    "copies": (),
 }
 #: The share of seeds that draw each scenario.
 _SCENARIO_SHARE = 0.03

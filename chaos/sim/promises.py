@@ -36,6 +36,10 @@ PROMISES: dict[str, str] = {
     # Around a promotion.
     "promotion-loses-more": "A promoted site keeps all that its standby had, and its brokers agree.",
     "old-site-returns": "The old site is fenced once one of its brokers meets the promoted site.",
+    # Around copies of disks.
+    "copy-displaces": "A copy of a disk gets no link while its original runs, and disturbs no reader.",
+    "copy-dials": "A copy whose settings give all members new addresses dials no old address.",
+    "copy-unreported": "Production reports exactly the copies that dial it.",
     # Around a restore.
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
     "restore-stops-client": "Publishers and members notice a restore once, and continue.",

@@ -16,6 +16,7 @@ from holdfast.chaos.checker.history import Outcome as CallOutcome
 from holdfast.chaos.sim.archiving import ArchiveWatch
 from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
 from holdfast.chaos.sim.compaction import read_twin
+from holdfast.chaos.sim.copies import Copies
 from holdfast.chaos.sim.erasers import erasures_have_finished, read_erasures
 from holdfast.chaos.sim.floods import NARROW_BYTES
 from holdfast.chaos.sim.gatekeepers import read_access
@@ -83,6 +84,7 @@ _SPOILING = frozenset(("rot", "torn", "bad_snapshot", "foreign"))
 _SCRUBS = 8
 #: What plays the scenarios that plans name.
 _SCENARIOS: dict[str, type[Scenario]] = {
+    "copies": Copies,
     "lost_disks": LostDisks,
     "restores": Restores,
     "rollbacks": Rollbacks,

@@ -26,6 +26,7 @@ from holdfast.chaos.sim import (
     archive_bugs,
     blame_bugs,
     compaction,
+    copy_bugs,
     cut_bugs,
     delivery_bugs,
     erasure_bugs,
@@ -339,6 +340,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *rollback_bugs.PLANTED,
                 *promotion_bugs.PLANTED,
                 *archive_bugs.PLANTED,
+                *copy_bugs.PLANTED,
             )
         ),
     )

@@ -49,6 +49,7 @@ from holdfast.cluster.raft.membership.founding import Founding
 from holdfast.cluster.raft.membership.greeting import OLD_COPY, OTHER_HISTORY, REMOVED, Greeting
 from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.newcomers import Newcomers
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster, removed
@@ -115,7 +116,10 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.versions = Versions(self, roster, self.histories)
         self.succession = Succession(self, roster, self.histories)
         self.rejoin = Rejoin(self, roster)
-        self.greeting = Greeting(self, self.histories, self.versions, self.rejoin, self.succession)
+        self.newcomers = Newcomers(self, roster)
+        self.greeting = Greeting(
+            self, self.histories, self.versions, self.rejoin, self.succession, self.newcomers
+        )
         self.hand_over = HandOver(self, roster)
         self.changes = Changes(self, roster, self.hand_over)
         self.automatic_changes = AutomaticChanges(
@@ -250,6 +254,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         if not self._same_run(follower, frame):
             self._drop(node_id, "earlier_run")  # See fault 10 in cures.py.
             return
+        follower.owes_answer = False
         kind = frame.WhichOneof("body")
         if kind is None:
             self._drop(node_id, "empty")
@@ -316,7 +321,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         follower = self.followers.get(event.node_id)
         if follower is None:
             return
-        follower.connected = False
+        follower.connected = follower.owes_answer = False
+        follower.disconnected_at, follower.asked_at = now, float("-inf")
         follower.link_broken = event.refused
         follower.reset()
         self._SyncObj__connectedNodes.discard(follower.node)

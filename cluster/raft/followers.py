@@ -22,6 +22,7 @@ class Follower:
     __slots__ = (
         "answered_round",
         "applied_index",
+        "asked_at",
         "boot_id",
         "catch_up",
         "confirmed_directory",
@@ -30,6 +31,7 @@ class Follower:
         "connected",
         "connected_at",
         "decisive_index",
+        "disconnected_at",
         "has_replied",
         "hello",
         "hello_boot_id",
@@ -43,6 +45,7 @@ class Follower:
         "member",
         "node",
         "node_id",
+        "owes_answer",
         "paused_until",
         "probe_sent",
         "probing",
@@ -72,6 +75,10 @@ class Follower:
         self.trusted = True
         self.connected = False
         self.connected_at = 0.0
+        self.disconnected_at = float("-inf")
+        #: When the peer was last asked for a sign of life, and whether it has sent nothing since.
+        self.asked_at = float("-inf")
+        self.owes_answer = False
         #: The time of the peer's last reply to this leader, or else the start of the link or of the term.
         self.silent_since = 0.0
         #: The peer's handshake on the current or the last link.

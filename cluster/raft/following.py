@@ -141,6 +141,7 @@ class Following(RaftParts):
         follower = self.followers.get(node_id)
         if follower is None or follower.link_fresh:
             return
+        follower.owes_answer = False
         if self._SyncObj__raftState == LEADER:
             if not follower.joining and follower.trusted:
                 self.answered(follower, 0, now)

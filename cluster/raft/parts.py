@@ -11,6 +11,7 @@ from holdfast.cluster.raft.membership.founding import Founding
 from holdfast.cluster.raft.membership.greeting import Greeting
 from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.newcomers import Newcomers
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster
@@ -35,6 +36,7 @@ class RaftParts(RaftState):
     versions: Versions
     succession: Succession
     rejoin: Rejoin
+    newcomers: Newcomers
     greeting: Greeting
     hand_over: HandOver
     changes: Changes

@@ -6,6 +6,7 @@ import random
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from holdfast.cluster.ports import IN_USE
 from holdfast.common.log_limit import LogLimit
 from holdfast.rpc.peer.links import Link
 from holdfast.rpc.peer.resolver import Address
@@ -17,6 +18,8 @@ _MAX_SECONDS = 0.5
 _WAIT_SECONDS = 1.0
 #: The next dial waits this long after a refused handshake.
 _REFUSED_SECONDS = 5.0
+#: It waits only this long if the refusal ends as soon as a former process is gone.
+_IN_USE_SECONDS = 1.0
 
 
 @dataclass(slots=True)
@@ -53,11 +56,11 @@ class Peer:
         self.refused = ""
         self.hang_ups = 0
 
-    def refuses(self, why: str) -> bool:
+    def refuses(self, why: str, reason: str = "") -> bool:
         """Delay the next dial after a failed handshake, and tell whether the reason is new."""
         is_news = self.refused != why
         self.refused = why
-        self.dial_delay = _REFUSED_SECONDS
+        self.dial_delay = _IN_USE_SECONDS if reason == IN_USE else _REFUSED_SECONDS
         return is_news
 
 
@@ -88,7 +91,7 @@ class Peers:
                 dial_at = now if self._node_id < node_id else now + _WAIT_SECONDS
                 self.known[node_id] = Peer(host, port, dial_at=dial_at)
             elif host and (host, port) not in ((peer.host, peer.port), peer.elsewhere):
-                # If all brokers have moved since the log was written, only the settings have their addresses.
+                # If the peer has moved since the log was written, only the settings may have its address.
                 peer.elsewhere = self._configured.get(node_id)
                 peer.host, peer.port, peer.dial_at, peer.dial_delay = host, port, now, _MIN_SECONDS
         for node_id, peer in list(self.known.items()):

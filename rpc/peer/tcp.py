@@ -3,7 +3,7 @@
 The engine's thread owns the sockets and waits in ``poll``. An inbound append wakes it directly, so
 replication and heartbeats never queue behind client load on the event loop. The broker with the smaller node
 id dials first. The other broker dials after a wait, because the first may not know it or its new address. A
-peer's new connection replaces the old one, which may be half-open. The old one's frames are dropped.
+new connection that the engine admits replaces the old one, which may be half-open, and drops its frames.
 
 An inbound connection has ``HANDSHAKE_SECONDS`` to present a valid Hello of at most ``HELLO_BYTES``. At most
 ``MAX_PENDING`` such handshakes run at once.
@@ -504,14 +504,13 @@ class TcpTransport:
         if refusal.reason != FOREIGN:
             link.write(self._handshake.hello(refusal))
         what = f"refused a link with {node_id or 'a stranger'}: {refusal.message}"
-        self._note_refusal(node_id, link.host, what, cause=refusal.message)
+        self._note_refusal(node_id, link.host, what, refusal)
         self._drop(link, gone=False, why=refusal.message)
 
     def _refused_by(self, link: Link, hello: peer_pb2.Hello) -> None:
         reason, message = hello.refusal.reason, hello.refusal.message
-        self._note_refusal(
-            hello.node_id, link.host, f"{hello.node_id} refuses a link: {message}", cause=message
-        )
+        what = f"{hello.node_id} refuses a link: {message}"
+        self._note_refusal(hello.node_id, link.host, what, Refusal(reason, message))
         is_known = self._handshake.is_proven(hello.node_id, link.names)
         self._drop(link, gone=False, why=message)
         if is_known:
@@ -549,17 +548,17 @@ class TcpTransport:
                 "give it tls.cert, tls.key and tls.ca",
             )
 
-    def _note_refusal(self, node_id: str, host: str, what: str, cause: str = "") -> None:
+    def _note_refusal(self, node_id: str, host: str, what: str, cause: Refusal | None = None) -> None:
         """Log a refusal once, and dial again later.
 
         Args:
             cause: identifies a repeated refusal, whichever side dialled. The default is ``what``.
         """
-        peer = self._peers.known.get(node_id)
+        peer, cause = self._peers.known.get(node_id), cause or Refusal("", what)
         is_news = (
             self._strangers.is_news(host, what, self._clock.monotonic())
             if peer is None
-            else peer.refuses(cause or what)
+            else peer.refuses(cause.message, cause.reason)
         )
         if is_news:
             logger.warning("%s", plain(what), extra={"peer": node_id} if node_id else {"address": host})

@@ -20,6 +20,7 @@ PAGES = (
     "start/quickstart.md",
     "operate/upgrading.md",
     "operate/brokers.md",
+    "operate/snapshots.md",
     "operate/security.md",
     "operate/standby.md",
     "operate/archive.md",

@@ -276,6 +276,9 @@ class AutomaticChanges:
         )
 
     def _with_addresses(self, old: Configuration) -> Configuration | None:
+        if self._roster.located != old:
+            # All addresses change in one entry, because a log with some old ones would not count as moved.
+            return self._roster.located
         for member in old.members:
             if member.node_id == self._core.node_id:
                 present = replace(

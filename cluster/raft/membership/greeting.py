@@ -9,6 +9,7 @@ from __future__ import annotations
 from holdfast.cluster.levels import FIRST, level
 from holdfast.cluster.ports import Refusal
 from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.newcomers import Newcomers
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.succession import Succession
 from holdfast.cluster.raft.membership.versions import Versions
@@ -41,12 +42,14 @@ class Greeting:
         versions: Versions,
         rejoin: Rejoin,
         succession: Succession,
+        newcomers: Newcomers,
     ) -> None:
         self._core = core
         self._histories = histories
         self._versions = versions
         self._rejoin = rejoin
         self._succession = succession
+        self._newcomers = newcomers
         with core.store.read() as reader:
             self._seen = incarnation.read_seen(reader)
         #: The boot id of each peer's process. These ids are kept only in memory.
@@ -104,6 +107,8 @@ class Greeting:
         if self._histories.differs(hello):
             self._histories.note_foreign(hello.node_id)
             return Refusal(OTHER_HISTORY, self._histories.explain(hello))
+        if waits := self._newcomers.refusal(hello, boot_id):
+            return waits
         if other_version := self._versions.check(hello):
             return Refusal(OTHER_HISTORY, other_version)
         if self.was_removed(hello):

@@ -13,6 +13,7 @@ from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.adapter import PeerNode
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership import quorum
+from holdfast.cluster.raft.membership.moves import Moves
 from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import RemovedError
 
@@ -30,6 +31,7 @@ class Roster:
 
     Attributes:
         configuration: the newest configuration in the log, or else the one from the settings.
+        located: the same, with the addresses at which this node looks for the members (``moves.py``).
         voters: the other nodes whose votes count.
         votes: this node votes.
     """
@@ -37,7 +39,8 @@ class Roster:
     def __init__(self, core: RaftState, founding: Configuration) -> None:
         self._core = core
         self._founding = founding
-        self.configuration = founding
+        self.moves = Moves(core, founding)
+        self.configuration = self.located = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
         #: The index of a configuration that removes this node. It is applied only after a leader has
@@ -81,7 +84,7 @@ class Roster:
     def adopt(self, configuration: Configuration) -> None:
         """Make a configuration the current one, and update the followers and voters from it."""
         core = self._core
-        self.configuration = configuration
+        self.configuration, self.located = configuration, self.moves.locate(configuration)
         for member in configuration.members:
             if member.node_id != core.node_id:
                 follower = core.followers.get(member.node_id)
@@ -202,6 +205,7 @@ class Roster:
         """Pass the new voters to PySyncObj, and the new addresses to the transport."""
         core = self._core
         core.count_voters(self.voters)
+        self.moves.remember()
         core.transport.set_peers(self.addresses())
         if core.emit is not None:
             core.emit(
@@ -216,5 +220,5 @@ class Roster:
     def addresses(self) -> dict[str, str]:
         """Return the addresses to dial. An empty address stands for the one in the settings."""
         own = self._core.node_id
-        dialled = (*self.configuration.members, *self.configuration.unfenced)
+        dialled = (*self.located.members, *self.located.unfenced)
         return {member.node_id: member.peer for member in dialled if member.node_id != own}

@@ -39,7 +39,7 @@ def recover(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     as_json: Json = False,
 ) -> None:
-    """Turn a stopped broker into a new cluster after the majority is lost.
+    """Turn a stopped broker into a new cluster after a lost majority, or on a snapshot of its disk.
 
     The command first shows what may be lost. If several brokers survived, use the one with the longest log.
     Start the other brokers with `holdfast serve --join` on empty data directories, then add them with

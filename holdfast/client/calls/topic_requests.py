@@ -107,6 +107,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         active_site=status.active_site,
         removed=tuple(status.removed),
         unfenced=tuple(status.unfenced),
+        refused_copies=tuple(sorted(status.refused_copies.items())),
         configuration_index=status.configuration_index,
         flush_seconds=status.flush_seconds,
         needs_vacuum=status.needs_vacuum,

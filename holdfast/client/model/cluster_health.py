@@ -197,11 +197,13 @@ def health_fault(view: StatusView) -> HoldfastError | None:
         foreign = _names(node for node in view.nodes if node.foreign)
         others = _names(node for node in view.nodes if not node.foreign)
         return FailedPreconditionError(
-            f"the history of {foreign} is not that of the leader {view.leader_id}, and nothing is replicated "
-            f"between them. If {others} started on empty data directories, the only copy of the earlier "
-            f"records is on {foreign}: stop {others} and start them on their old disks, or stop all brokers "
-            f"and run `holdfast recover` on the data directory of {foreign}. To keep the leader's history "
-            f"instead, move the data directory of {foreign} away and start again on an empty one"
+            f"there is another version of this cluster on {foreign}: its history is not that of the leader "
+            f"{view.leader_id}, and nothing is replicated between them. If {others} started on empty data "
+            f"directories or old snapshots, the only copy of the earlier records is on {foreign}: stop "
+            f"{others} and start them on their old disks, or stop all brokers and run `holdfast recover` on "
+            f"the data directory of {foreign}. To keep the leader's version instead, stop {foreign}, save "
+            "its records with `holdfast export-lost`, move its data directory away and start again on an "
+            "empty one"
         )
     if view.leader_id is None:
         return NoLeaderError(f"no leader is known: {_why_no_leader(view)}")

@@ -60,8 +60,9 @@ class Twins:
             return ""
         return (
             f"the archive's file {found[0]} shows that a copy of this cluster has used the archive, or that "
-            "this cluster runs on a copy or an older snapshot, so no object is deleted. Stop the copy, and "
-            "run `holdfast archive set LOCATION --take-over` on the real cluster only"
+            "this cluster runs on a copy or an older snapshot, so no object is deleted. Stop the other "
+            "version of this cluster, and run `holdfast archive set LOCATION --take-over` on the real "
+            "cluster only"
         )
 
     @property

@@ -95,6 +95,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         fence=status.fence,
         directory=status.directory,
         other_histories=sorted(status.other_histories),
+        refused_copies=dict(status.refused_copies),
         waits_for_founding=status.waits_for_founding,
         unfenced=[member.node_id for member in topology.configuration.unfenced],
         removed=topology.configuration.removed,

@@ -90,6 +90,7 @@ WANTED: dict[str, set[str]] = {
     "clients of a restored cluster": {"client_ignores_history", "old_acks_count"},
     "disks go back to snapshots": {"any_version", "reader_unchecked"},
     "a standby is promoted": {"old_site_not_fenced", "promotion_skips_tail"},
+    "copies of disks start": {"copy_displaces", "copy_races", "copy_dials_log"},
     "grants and tokens": {"snapshot_without_access"},
     "cuts": {"cut_too_early", "cut_too_late", "cut_by_topic", "trim_forgets_cuts"},
     "merged replays": {"merged_by_topic", "merged_ties_by_chance"},
