@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,6 +21,12 @@ class Bus:
 
     def __init__(self) -> None:
         self.discarded: list[tuple[DeadLetterFilter, int | None]] = []
+
+    async def group(self, _name):
+        return None
+
+    async def status(self):
+        return SimpleNamespace(cluster_id="shop")
 
     async def discard_dead_letters(
         self, _topic: str, chosen: DeadLetterFilter, *, limit: int | None, dry_run: bool, **_: Any
@@ -74,8 +81,8 @@ def test_whoever_discards_is_told_how_many(
     asked: list[str] = []
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True, raising=False)
     monkeypatch.setattr(typer, "confirm", lambda question, **_: asked.append(question) or answer)
-    assert run(["dead-letter", "discard", "t", "--group", "billing"]) == (0 if answer else 1)
-    assert asked == ["Discard 7 dead letters of t permanently?"]
+    assert run(["dead-letter", "discard", "t", "--group", "billing", "-e", "b:1"]) == (0 if answer else 1)
+    assert asked == ["In cluster shop at b:1: Discard 7 dead letters of t permanently?"]
     assert [limit for _, limit in bus.discarded] == discarded
 
 

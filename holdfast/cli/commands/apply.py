@@ -80,7 +80,7 @@ def apply(
     count = counted(len(changes), "change")
     made: list[Change] = []
     if changes and not check:
-        confirm(yes, f"{cluster} needs {count}", f"Make {count} in {cluster}?", "nothing was changed")
+        confirm(yes, f"{cluster} needs {count}", f"Make {count}?", "nothing was changed", cluster)
         try:
             with_client(endpoints, lambda bus: plan.make(bus, changes, made.append))
         finally:

@@ -61,6 +61,7 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
     import time
 
     from holdfast.cli.actions import entry_skipping
+    from holdfast.cli.framework.confirming import confirm
     from holdfast.cli.output.printing import note, print_result
     from holdfast.cluster import entry_skip
     from holdfast.cluster.configuration import Member
@@ -93,8 +94,8 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
             note("to rehearse, restore a backup instead: a recovered copy shares production's archive")
         if others:
             note(f"unless this is a rehearsal, do not start {', '.join(others)} again on the old data")
-        if not yes and not _agrees():
-            raise typer.Exit(1)
+        question, cluster = "Continue with only this broker?", f"cluster {cluster_id} at {data_dir}"
+        confirm(yes, "a recovery cannot be undone", question, "nothing was changed", cluster)
         writer = store.writer()
         skipped = {"skipped_entry": skip_entry} if skip else {}
         facts = {"user": _system_user(), "members": found.members, "last_index": found.last_index, **skipped}
@@ -149,7 +150,13 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bo
                 raise FailedPreconditionError(f"{reason}. Nothing was changed; --force overrides this check")
             note(f"warning: {reason}")
         note(f"if the site of {', '.join(lost)} is only cut off, it accepts records until the sites meet")
-        confirm(yes, "a promotion cannot be undone", f"Promote {node_id}?", "nothing was changed")
+        confirm(
+            yes,
+            "a promotion cannot be undone",
+            f"Promote {node_id}?",
+            "nothing was changed",
+            f"cluster {cluster_id} at {data_dir}",
+        )
         writer = store.writer()
         promotion.promote(writer, plan, secrets.token_bytes(16), secrets.token_bytes(16))
         facts = {"site": plan.own.site, "last_index": last_index, "time_us": plan.time_us, "removed": lost}
@@ -171,9 +178,3 @@ def _system_user() -> str:
         if sys.platform == "win32":
             raise
         return str(os.getuid())
-
-
-def _agrees() -> bool:
-    if not sys.stdin.isatty():
-        raise typer.BadParameter("there is no terminal for a confirmation; add --yes.", param_hint="'--yes'")
-    return typer.confirm("Continue with only this broker?", err=True)

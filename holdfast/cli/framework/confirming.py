@@ -6,12 +6,16 @@ import sys
 
 import typer
 
+from holdfast.cli.framework.options import ENDPOINTS, find_target
 from holdfast.cli.output.printing import note
 from holdfast.text.plain_text import plain
 
 
-def confirm(yes: bool, what: str, question: str, otherwise: str) -> None:
+def confirm(yes: bool, what: str, question: str, otherwise: str, cluster: str = "") -> None:
     """Go on when ``yes`` says so, or the person at the terminal.
+
+    Args:
+        cluster: names the cluster for the question. The default is the one that the command connects to.
 
     Raises:
         typer.BadParameter: there is nobody to ask.
@@ -21,9 +25,17 @@ def confirm(yes: bool, what: str, question: str, otherwise: str) -> None:
         return
     if not sys.stdin.isatty():
         raise typer.BadParameter(f"{what}, and there is no terminal for a confirmation; add --yes.")
-    if not typer.confirm(plain(question), err=True):
+    if not typer.confirm(plain(f"In {cluster or _connected_cluster()}: {question}"), err=True):
         note(otherwise)
         raise typer.Exit(1)
+
+
+def _connected_cluster() -> str:
+    from holdfast.cli.framework.session import with_client
+
+    endpoints = ENDPOINTS.get()
+    cluster_id = with_client(endpoints, lambda bus: bus.status()).cluster_id
+    return f"cluster {cluster_id} at {', '.join(find_target(endpoints)[0])}"
 
 
 def check_given(text: str | None, option: str, everything: str) -> None:

@@ -23,6 +23,8 @@ DEFAULT_ENDPOINTS = ",".join(LOCAL)
 _NOT_GIVEN = ""
 #: What ``--context`` says, which every command with ``--endpoint`` takes; see ``context_option.py``.
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
+#: The value of ``--endpoint``, by which a confirmation names the cluster.
+ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
 
 
 class PartitionBy(StrEnum):
@@ -47,7 +49,8 @@ Json = Annotated[bool, typer.Option("--json", help="Print JSON, one object per l
 
 def _as_given(context: typer.Context, endpoints: str) -> str:
     source = context.get_parameter_source("endpoints")
-    return endpoints if source is not None and source.name == "COMMANDLINE" else _NOT_GIVEN
+    ENDPOINTS.set(endpoints if source is not None and source.name == "COMMANDLINE" else _NOT_GIVEN)
+    return ENDPOINTS.get()
 
 
 Endpoints = Annotated[

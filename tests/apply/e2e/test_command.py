@@ -29,8 +29,8 @@ def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_p
         questions = []
         monkeypatch.setattr("typer.confirm", lambda text, **_: questions.append(text))
         command(1, file)
-        assert questions[0].startswith("Make 10 changes in cluster ")
-        assert questions[0].endswith(f" at {address}?")
+        assert questions[0].startswith("In cluster ")
+        assert questions[0].endswith(f" at {address}: Make 10 changes?")
         assert command(0, "--export").out == ""
         result = json.loads(command(0, file, "--yes", "--json").out)
         assert (result["applied"], len(result["changes"])) == (True, 10)
