@@ -53,7 +53,12 @@ def encode_op(op: log_pb2.Op, batches: Sequence[bytes] = ()) -> bytes:
 
 
 def encode_audited(
-    op: log_pb2.Op | None, record: bytes, timestamp_us: int, batches: Sequence[bytes] = ()
+    op: log_pb2.Op | None,
+    record: bytes,
+    timestamp_us: int,
+    batches: Sequence[bytes] = (),
+    *,
+    is_decision: bool = False,
 ) -> bytes:
     """Frame an operation with an audit record, which is appended if the operation changes anything.
 
@@ -61,8 +66,11 @@ def encode_audited(
         op: the operation, or None to record a change that was made outside the state machine.
         record: a batch with one record that says who asked for the change and why.
         timestamp_us: the timestamp of that record.
+        is_decision: append the record even if nothing changes.
     """
-    wrapped = log_pb2.AuditedOp(op=op, batch_length=len(record), timestamp_us=timestamp_us)
+    wrapped = log_pb2.AuditedOp(
+        op=op, batch_length=len(record), timestamp_us=timestamp_us, is_decision=is_decision
+    )
     return encode_op(log_pb2.Op(audited=wrapped), (*batches, record))
 
 

@@ -8,6 +8,7 @@ from holdfast.cluster.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.topic_ops import define_topic
+from holdfast.common.feature_levels import DECISIONS
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
 from holdfast.storage import topics
 from holdfast.storage.port import Table, Writer
@@ -20,7 +21,7 @@ CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]
 def audited(
     carry_out: CarryOut, context: EntryContext, op: log_pb2.AuditedOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
-    """Apply the inner operation, if any, and append the audit record unless that changed no row.
+    """Apply the inner operation, if any, and append the audit record if that changed a row or was a decision.
 
     Nothing can refuse the record after the operation: the record has no producer and no idempotency key,
     the topic's limits are not checked, and the topic is created even at the limit of topics. All records go
@@ -49,7 +50,7 @@ def audited(
         result = carry_out(context, inner, blob_start, blob_length - length)
     finally:
         context.w = noting.w
-    if noting.changed:
+    if noting.changed or (op.is_decision and context.level >= DECISIONS.level):
         _append(context, blob_start + blob_length - length, length, op.timestamp_us)
     return result
 

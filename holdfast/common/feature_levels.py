@@ -103,6 +103,7 @@ TWINS = Feature(6, "telling copies of a cluster apart needs")
 WIDE_LIMITS = Feature(6, "wide limits of keys and producers need")
 
 BLAME = Feature(7, "charging a crash only to a record that ran alone needs")
+DECISIONS = Feature(7, "auditing decisions that change no row needs")
 STORED_LEASES = Feature(7, "storing the leases of Receive needs")
 REDELIVERIES = Feature(7, "stored counts of redeliveries need")
 NEWEST_BATCH = Feature(7, "keeping the newest batch under a size limit needs")

@@ -936,20 +936,22 @@ class TransactOutcome(_message.Message):
     def __init__(self, index: _Optional[int] = ..., response: _Optional[_Union[TransactResponse, _Mapping]] = ..., status: _Optional[bytes] = ...) -> None: ...
 
 class DelayChange(_message.Message):
-    __slots__ = ("topic", "name", "record", "delay_us", "at_us", "cancel")
+    __slots__ = ("topic", "name", "record", "delay_us", "at_us", "cancel", "audit")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
     DELAY_US_FIELD_NUMBER: _ClassVar[int]
     AT_US_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     name: str
     record: _records_pb2.Record
     delay_us: int
     at_us: int
     cancel: bool
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., delay_us: _Optional[int] = ..., at_us: _Optional[int] = ..., cancel: bool = ...) -> None: ...
+    audit: bool
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., delay_us: _Optional[int] = ..., at_us: _Optional[int] = ..., cancel: bool = ..., audit: bool = ...) -> None: ...
 
 class DelayOutcome(_message.Message):
     __slots__ = ("name", "due_at_us", "was_waiting")

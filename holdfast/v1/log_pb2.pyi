@@ -1152,14 +1152,16 @@ class TokenRow(_message.Message):
     def __init__(self, id: _Optional[str] = ..., secret_hash: _Optional[bytes] = ..., identity: _Optional[str] = ..., created_at_us: _Optional[int] = ..., expires_at_us: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
 
 class AuditedOp(_message.Message):
-    __slots__ = ("op", "batch_length", "timestamp_us")
+    __slots__ = ("op", "batch_length", "timestamp_us", "is_decision")
     OP_FIELD_NUMBER: _ClassVar[int]
     BATCH_LENGTH_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_US_FIELD_NUMBER: _ClassVar[int]
+    IS_DECISION_FIELD_NUMBER: _ClassVar[int]
     op: Op
     batch_length: int
     timestamp_us: int
-    def __init__(self, op: _Optional[_Union[Op, _Mapping]] = ..., batch_length: _Optional[int] = ..., timestamp_us: _Optional[int] = ...) -> None: ...
+    is_decision: bool
+    def __init__(self, op: _Optional[_Union[Op, _Mapping]] = ..., batch_length: _Optional[int] = ..., timestamp_us: _Optional[int] = ..., is_decision: bool = ...) -> None: ...
 
 class SettleResult(_message.Message):
     __slots__ = ("flows",)

@@ -18,7 +18,7 @@ from holdfast.cluster.commands import encode_audited, encode_entry, encode_op, e
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.audited import AUDIT_TOPIC
-from holdfast.common.feature_levels import AUDIT
+from holdfast.common.feature_levels import AUDIT, DECISIONS
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.records import encode_batch
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -50,6 +50,7 @@ class AuditEvent:
         details: a request, or facts in plain types.
         whole: refuse the change if its record is too long, instead of leaving out the details.
         caller: the caller that asked for the change. The default is the current caller.
+        is_decision: a command asks before this change, so it is recorded even if it changes no row.
     """
 
     action: str
@@ -57,6 +58,7 @@ class AuditEvent:
     details: Message | Mapping[str, Any] = field(default_factory=dict)
     whole: bool = False
     caller: Caller | None = None
+    is_decision: bool = False
 
     def adding(self, **facts: Any) -> AuditEvent:
         """Return a copy with further details."""
@@ -104,7 +106,10 @@ class Auditor:
         if trail is None:
             return encode_op(op, batches)
         now_us = trail.clock.wall_us()
-        return encode_audited(op, _record(event, trail.node_id, now_us), now_us, batches)
+        is_decision = event.is_decision and trail.level.present >= DECISIONS.level
+        return encode_audited(
+            op, _record(event, trail.node_id, now_us), now_us, batches, is_decision=is_decision
+        )
 
     async def submit(
         self, event: AuditEvent, op: log_pb2.Op, timeout: float, batches: Sequence[bytes] = ()

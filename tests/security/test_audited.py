@@ -190,3 +190,12 @@ def test_replicas_agree_however_entries_are_cut() -> None:
     assert together == apart
     assert [d[1:4] for d in one.digests()] == [d[1:4] for d in other.digests()]
     assert trail(one) == trail(other)
+
+
+@pytest.mark.parametrize(("level", "recorded"), [(6, []), (7, ["decided"])])
+def test_a_decision_that_changes_no_row_is_recorded_from_level_7(level, recorded):
+    replica, grant = Replica(level=level), change(("a publish b",))
+    replica.run(encode_op(grant))
+    record = encode_batch([b"decided"], timestamps_us=WHEN)
+    replica.run(encode_audited(grant, record, WHEN), encode_audited(grant, record, WHEN, is_decision=True))
+    assert trail(replica) == recorded

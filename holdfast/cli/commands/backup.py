@@ -357,7 +357,13 @@ def restore(
         if not yes and sys.stdin.isatty():
             for line in describe_ranges(gaps):
                 note(f"missing or damaged in the backup: {line}")
-            confirm(yes, "", "Restore without these records?", "the restore was not finished")
+            confirm(
+                yes,
+                "",
+                "Restore without these records?",
+                "the restore was not finished",
+                f"the new cluster at {data_dir}",
+            )
 
     try:
         done = restoring.restore(
@@ -375,6 +381,8 @@ def restore(
         )
     finally:
         shown.clear()
+    if done.gaps:
+        _audit_gaps(data_dir, done.gaps)
     if as_json:
         print_json(
             {
@@ -474,3 +482,16 @@ class _Shown:
     def clear(self) -> None:
         if self._wanted and self._next:
             print("\r\x1b[K", end="", file=sys.stderr, flush=True)
+
+
+def _audit_gaps(data_dir: Path, gaps: Sequence[ArchiveGap]) -> None:
+    """Record in the restored cluster's audit trail, if it has one, that records were given up."""
+    from time import time_ns
+
+    from holdfast.rpc.access.audit import AuditEvent, append_offline
+    from holdfast.storage.identity import open_existing
+
+    event = AuditEvent("restore with gaps", "cluster", {"gaps": list(describe_ranges(gaps))})
+    with open_existing(data_dir) as (store, _, node_id):
+        append_offline(store.writer(), event, node_id, time_ns() // 1000)
+        store.commit()

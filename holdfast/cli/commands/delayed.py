@@ -93,7 +93,9 @@ def cancel(
     from holdfast.cli.framework.session import with_client
 
     confirm(yes, "this discards the record", f"Cancel {name} of {topic}?", "nothing was cancelled")
-    cancelled = with_client(endpoints, lambda bus: bus.cancel_delayed(topic, name, timeout=timeout))
+    cancelled = with_client(
+        endpoints, lambda bus: bus.cancel_delayed(topic, name, audit=True, timeout=timeout)
+    )
     if as_json:
         print_json({"topic": topic, "name": name, "cancelled": cancelled})
     elif cancelled:

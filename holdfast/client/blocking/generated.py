@@ -153,9 +153,11 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.backup(place, full=full, report=report))
 
-    def cancel_delayed(self, topic: str, name: str, *, timeout: Duration | None = None) -> bool:
-        """Cancel a delayed record, and return whether it was still waiting."""
-        return self._inner.run(self._client.cancel_delayed(topic, name, timeout=timeout))
+    def cancel_delayed(
+        self, topic: str, name: str, *, audit: bool = False, timeout: Duration | None = None
+    ) -> bool:
+        """Cancel a delayed record, and return whether it was still waiting. ``audit`` records that."""
+        return self._inner.run(self._client.cancel_delayed(topic, name, audit=audit, timeout=timeout))
 
     def cancel_replay(self, name: str, *, timeout: Duration | None = None) -> None:
         """End a named replay and delete it, also one that is done. Running calls finish.
@@ -1077,6 +1079,7 @@ class BlockingCalls:
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
         Args:
+            topic: with an empty name, the call only says that a relay reads the table.
             age: how long the topic's oldest unpublished row has waited.
 
         Raises:

@@ -64,9 +64,9 @@ class SyncTransaction:
         """Add a delayed record, as ``Transaction.publish_later`` does."""
         self._transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
 
-    def cancel_delayed(self, topic: str, name: str) -> None:
+    def cancel_delayed(self, topic: str, name: str, *, audit: bool = False) -> None:
         """Cancel a delayed record, as ``Transaction.cancel_delayed`` does."""
-        self._transaction.cancel_delayed(topic, name)
+        self._transaction.cancel_delayed(topic, name, audit=audit)
 
     def consume(self, record: Record) -> None:
         """See ``Transaction.consume``."""

@@ -87,10 +87,12 @@ class TimerCalls(Calls):
             transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
         return transaction.result.delayed[0]
 
-    async def cancel_delayed(self, topic: str, name: str, *, timeout: Duration | None = None) -> bool:
-        """Cancel a delayed record, and return whether it was still waiting."""
+    async def cancel_delayed(
+        self, topic: str, name: str, *, audit: bool = False, timeout: Duration | None = None
+    ) -> bool:
+        """Cancel a delayed record, and return whether it was still waiting. ``audit`` records that."""
         async with self.transaction(timeout=timeout) as transaction:
-            transaction.cancel_delayed(topic, name)
+            transaction.cancel_delayed(topic, name, audit=audit)
         return transaction.result.cancelled[0]
 
     async def delayed(

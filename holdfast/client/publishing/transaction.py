@@ -255,14 +255,19 @@ class Transaction:
         self._reserve(change.record.ByteSize())
         self._request.delays.append(change)
 
-    def cancel_delayed(self, topic: str, name: str) -> None:
+    def cancel_delayed(self, topic: str, name: str, *, audit: bool = False) -> None:
         """Cancel the record that waits under a name. If there is none, the transaction still commits.
+
+        Args:
+            audit: let a secure cluster record the cancellation in its audit trail.
 
         Raises:
             HoldfastError: the errors of ``publish``.
         """
         self._check_open()
-        self._request.delays.add(topic=to_text(topic, "topic"), name=to_text(name, "name"), cancel=True)
+        self._request.delays.add(
+            topic=to_text(topic, "topic"), name=to_text(name, "name"), cancel=True, audit=audit
+        )
 
     def consume(self, record: Record) -> None:
         """Settle a consumed record with the transaction, instead of ``ack``. A repeat has no effect.

@@ -69,7 +69,7 @@ async def confirm_cancel(request: Request, form: Form) -> Response:
 @router.post("/cancel")
 async def cancel_delayed(bus: Bus, form: Form) -> Response:
     """Cancel a delayed record."""
-    cancelled = await bus.cancel_delayed(form["topic"], form["name"])
+    cancelled = await bus.cancel_delayed(form["topic"], form["name"], audit=True)
     return finish("withdrawn" if cancelled else "unchanged", "routing", "timers")
 
 

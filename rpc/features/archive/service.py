@@ -45,7 +45,9 @@ class ArchiveService(Service):
     @call(
         "Archive/SetArchive",
         administer,
-        audit=lambda request: AuditEvent("set archive", "cluster", request),
+        audit=lambda request: AuditEvent(
+            "set archive", "cluster", request, is_decision=request.lost or request.take_over
+        ),
         leader=True,
     )
     async def set(

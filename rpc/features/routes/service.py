@@ -92,7 +92,7 @@ class RouteService(Service):
     @call(
         "Routes/SeekRoute",
         Free.SERVICE,
-        audit=lambda request: AuditEvent("seek route", f"route:{request.name}", request),
+        audit=lambda request: AuditEvent("seek route", f"route:{request.name}", request, is_decision=True),
         leader=True,
     )
     async def seek(

@@ -171,7 +171,7 @@ class GroupsService(Service):
     @call(
         "Groups/SeekGroup",
         on_group("manage", "name"),
-        audit=lambda request: AuditEvent("seek group", f"group:{request.name}", request),
+        audit=lambda request: AuditEvent("seek group", f"group:{request.name}", request, is_decision=True),
     )
     async def seek_group(
         self, request: groups_pb2.SeekGroupRequest, timeout: float, event: AuditEvent

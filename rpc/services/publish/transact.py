@@ -27,6 +27,7 @@ from holdfast.errors import (
     OutcomeUnknownError,
     SchemaError,
 )
+from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import HELD, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
@@ -165,6 +166,10 @@ class TransactService(Service):
         response: bus_pb2.TransactResponse | None = None
         try:
             response = await self._run(request, asyncio.get_running_loop().time() + timeout)
+            for each in (each for each in request.delays if each.cancel and each.audit):
+                await self._node.auditor.note(
+                    AuditEvent("cancel delayed record", f"topic:{each.topic}", {"name": each.name})
+                )
             return response
         except HoldfastError as error:
             reason = error.reason

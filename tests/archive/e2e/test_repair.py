@@ -182,6 +182,19 @@ async def test_the_commands_show_the_loss_ask_and_leave_a_record(site, caplog):
 
 
 @pytest.mark.slow
+async def test_a_restore_with_gaps_is_audited(site, tmp_path):
+    await site.bus.create_topic("people")
+    await site.bus.erase("people", "ada")  # An erase creates the audit trail of a plain cluster.
+    await site.bus.backup(tmp_path / "backup")
+    flip(site.copy)
+    await site.run("restore backup --data-dir restored --archive new --skip-damaged")
+    async with running(tmp_path / "restored") as restored:
+        *_, last = [each.value async for each in restored.bus.replay("holdfast.audit")]
+    assert b"restore with gaps" in last
+    assert b"t[0] offsets 0 to 3" in last
+
+
+@pytest.mark.slow
 async def test_a_script_fills_a_location_without_a_marker_only_on_request(site, tmp_path):
     shutil.rmtree(tmp_path / "archive")
     assert "add --yes" in (await site.run("archive repair --from backup", 2)).stderr

@@ -208,3 +208,23 @@ async def test_a_token_is_in_neither_the_trail_nor_the_data_directory(tmp_path):
     stored = b"".join(file.read_bytes() for file in (tmp_path / "data").rglob("*") if file.is_file())
     assert b"shop" in stored
     assert secret.encode() not in stored
+
+
+async def test_a_decision_is_recorded_even_if_it_changes_no_row(tmp_path):
+    async with secured(tmp_path) as cluster:
+        bus, archive = cluster.admin, tmp_path / "archive"
+        await cluster.topics("orders", "copies")
+        await bus.set_archive(archive)
+        await bus.create_group("billing", holdfast.GroupDefinition(topics=["orders"]))
+        await bus.set_route("copy", "orders", to="copies")
+        before = len(await cluster.trail())
+        for _ in range(2):
+            await bus.set_archive(archive)
+            await bus.cancel_delayed("orders", "by a program")
+            await bus.set_archive(archive, lost=True)
+            await bus.set_archive(archive, take_over=True)
+            await bus.seek_group("billing", "orders", "earliest")
+            await bus.seek_route("copy", "earliest")
+            await bus.cancel_delayed("orders", "by a person", audit=True)
+        actions = ["set archive", "set archive", "seek group", "seek route", "cancel delayed record"]
+        assert [each["action"] for each in (await cluster.trail())[before:]] == 2 * actions
