@@ -280,6 +280,9 @@ class Engine:
                 core.roster.has_lost_data(follower),
                 core.lag_meter.read(follower),
                 silent=follower.votes and core.is_silent(follower),
+                keeps_up=core.leading
+                and not follower.votes
+                and core.automatic_changes.has_caught_up(follower.member),
             )
             for follower in list(core.followers.values())
             if follower.member is not None
@@ -315,6 +318,7 @@ class Engine:
             waits_for_founding=core.rejoin.waits_for_founding,
             transfer_aborted=core.hand_over.is_aborted,
             usage=self._usage,
+            damaged_rows=core.repair.counters.found,
             queue=self._requests.queue_clock.read(),
         )
 

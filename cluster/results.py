@@ -91,6 +91,7 @@ class PeerStatus:
     ``applied_index`` is how far it has told this leader that it has applied the log.
     ``lost_data`` is set for a voter that is connected, but runs on an empty or outdated data directory.
     ``silent`` is set for a voter that has not replied to this leader recently, even if its link is open.
+    ``keeps_up`` is set for a learner that follows this leader closely enough to be given a vote.
     """
 
     node_id: str
@@ -101,6 +102,7 @@ class PeerStatus:
     lost_data: bool = False
     standby_lag: StandbyLag | None = None
     silent: bool = False
+    keeps_up: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +184,8 @@ class EngineStatus:
     #: The space that the store used at the last measurement.
     usage: Usage | None = None
     queue: QueueTimes = QueueTimes()
+    #: The number of damaged rows that this process has found.
+    damaged_rows: int = 0
 
 
 class ResultSink(Protocol):

@@ -12,6 +12,7 @@ from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.sites import two_sites
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.membership import sites
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.checkup import check_up
@@ -89,6 +90,27 @@ def test_a_lagging_standby_is_refused_and_reported(front):
     assert title.startswith("Standby n2 is 33")
 
 
+def test_a_standby_that_is_close_but_too_slow_to_vote_is_refused(front):
+    front.cluster.network.slow_down("n1", "n2", (1.2, 1.2))
+    front.cluster.run_for(5)
+    refuses(front, "west", "n2 follows too slowly to vote")
+    front.cluster.network.slow_down("n1", "n2", None)
+    front.cluster.run_for(5)
+    assert call(front, lambda bus: bus.switch_site("west")) == "n2"
+
+
+def test_a_site_whose_brokers_cannot_reach_each_other_is_refused():
+    with closing(Front(two_sites(1, 3, machine=StateMachine))) as front:
+        front.cluster.network.partition(["n2"], ["n3"], ["n4"])
+        for node_id in ("n2", "n3", "n4"):
+            front.cluster.network.heal("n1", node_id)
+        front.cluster.run_for(5)
+        refuses(front, "west", "n2 has no link to n3, n4")
+        front.cluster.network.heal_all()
+        front.cluster.run_for(5)
+        assert call(front, lambda bus: bus.switch_site("west", timeout=60)) != "n1"
+
+
 def test_a_changed_setting_changes_no_vote_and_is_reported(front):
     front.cluster.nodes["n2"].site = "east"
     front.started(front.cluster.restart("n2"))
@@ -101,9 +123,15 @@ def test_a_changed_setting_changes_no_vote_and_is_reported(front):
     refuses(front, "west", "now runs with site='east'")
 
 
-def test_a_switch_that_outlasts_its_caller_is_reported_and_continues(front):
+def test_a_switch_that_outlasts_its_caller_is_reported_and_continues(front, monkeypatch):
     front.cluster.run_for(1)
-    front.cluster.network.cut("n1", "n2", notice_after=None)
+    begin = sites.switched
+
+    def cut_and_begin(*arguments, **options):
+        front.cluster.network.cut("n1", "n2", notice_after=None)
+        return begin(*arguments, **options)
+
+    monkeypatch.setattr(sites, "switched", cut_and_begin)
     with pytest.raises(DeadlineExceededError, match="has begun"):
         call(front, lambda bus: bus.switch_site("west", timeout=2))
     assert titles(front) == ["The switch to site west has not finished"]

@@ -260,9 +260,10 @@ class AutomaticChanges:
         return None
 
     def _ready_learners(self, old: Configuration) -> list[Member]:
-        return [member for member in old.members if not member.votes and self._has_caught_up(member)]
+        return [member for member in old.members if not member.votes and self.has_caught_up(member)]
 
-    def _has_caught_up(self, member: Member) -> bool:
+    def has_caught_up(self, member: Member) -> bool:
+        """Tell whether a learner follows closely enough to be given a vote."""
         core = self._core
         follower = core.followers.get(member.node_id)
         return (

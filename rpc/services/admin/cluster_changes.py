@@ -49,6 +49,8 @@ _LINK_S = 10.0
 _FOUNDING_S = 3.0
 #: A switch is refused if a standby needs more seconds than this to confirm the log's present end.
 _CATCH_UP_S = 3.0
+#: A standby has this many tries to confirm a new entry within an election timeout, as a voter must.
+_PROBES = 3
 #: Between two looks whether something has come about.
 _LOOK_S = 0.05
 
@@ -286,6 +288,10 @@ class MembershipService(Service):
                 (peer.confirmed_index or 0 for peer in linked if peer.node_id == standby.node_id), None
             )
 
+        def keeps_up() -> bool:
+            peers = (peer for peer in self._engine.status().peers if peer.node_id == standby.node_id)
+            return (confirmed() or 0) >= end and any(peer.keeps_up for peer in peers)
+
         if not await self._comes_about(lambda: (confirmed() or 0) >= end, _CATCH_UP_S):
             if confirmed() is None:
                 return "cannot be reached; start it, repair the network, or remove it"
@@ -295,6 +301,17 @@ class MembershipService(Service):
             found = await self._ask(standby.client, _ANSWER_S)
         except FailedPreconditionError:
             return f"does not answer at {standby.client}; restart it, repair the network, or remove it"
+        for _ in range(_PROBES):
+            # Rounds of an idle log take no time on any link, so an entry that changes nothing is sent.
+            await self._bridge.submit(encode_op(log_pb2.Op(settle_objects={})), _ANSWER_S)
+            end = self._engine.status().last_log_index
+            if await self._comes_about(keeps_up, self._node.settings.raft.election_timeout_max_ms / 1000):
+                break
+        else:
+            return "follows too slowly to vote; lower the load, or use a faster link between the sites"
+        siblings = {each.node_id for each in self._topology.configuration.members_of(standby.site)}
+        if apart := [it.node_id for it in found.members if it.node_id in siblings and not it.connected]:
+            return f"has no link to {', '.join(apart)}; repair the network within the site"
         if found.site != standby.site:
             return f"now runs with site={found.site!r}; set it back to {standby.site}, or remove the broker"
         with self._node.store.read() as reader:
