@@ -141,14 +141,20 @@ class LeaderLog:
         self._since: float | None = None
         #: The cause that was logged last for the present lack of a leader; empty if none was logged.
         self._cause = ""
+        #: Since when too many voters have lacked their data, or None.
+        self._emptied_since: float | None = None
 
     def look(self, progress: Progress, status: EngineStatus, now: float) -> None:
         """Log a new leader, or a new cause for the lack of a leader."""
         leader, term = progress.leader_id, progress.term
+        if leader is not None or not _lost_majority(status):
+            self._emptied_since = None
+        elif self._emptied_since is None:
+            self._emptied_since = now
         if leader is None:
-            if self._since is None:
-                self._since = now
-            elif now - self._since >= self._patience:
+            self._since = now if self._since is None else self._since
+            # A recovery is advised only when its own cause has lasted: new followers are empty too.
+            if now - (self._since if self._emptied_since is None else self._emptied_since) >= self._patience:
                 self._say_leaderless(status, now - self._since, now)
             return
         if self._cause or (self._said != (leader, term) and self._log_limit.allows(now)):
@@ -174,6 +180,13 @@ class LeaderLog:
             logger.warning(text, seconds, cause, extra={**fields, "unreachable": away})
 
 
+def _lost_majority(status: EngineStatus) -> set[str]:
+    """Return the voters that have lost their data, if the others are no majority."""
+    voters = status.configuration.voters if status.configuration else frozenset()
+    emptied = {peer.node_id for peer in status.peers if peer.lost_data}
+    return set() if status.joining or len(voters - emptied) >= quorum.majority(len(voters)) else emptied
+
+
 def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
     """Return why no leader is known, with advice, and the voters that cannot be reached."""
     configuration = status.configuration
@@ -183,7 +196,6 @@ def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
     there = {peer.node_id for peer in status.peers if peer.connected} | {status.node_id}
     away = sorted(voters - there)
     needed = quorum.majority(len(voters))
-    emptied = {peer.node_id for peer in status.peers if peer.lost_data}
     if status.fence:
         what = status.fence
     elif status.other_histories:
@@ -198,7 +210,7 @@ def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
             "this broker is empty, and auto_found is off. If the cluster is new, run "
             "`holdfast cluster found`. If it is not, check that its disk is mounted, and start the others"
         )
-    elif not status.joining and len(voters - emptied) < needed:
+    elif emptied := _lost_majority(status):
         what = lost_majority_advice(emptied, voters)
     elif len(voters & there) < needed:
         what = (

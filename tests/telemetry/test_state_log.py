@@ -106,8 +106,18 @@ def test_the_advice_changes_when_an_unreachable_voter_returns_without_its_data(c
     assert "n2 cannot be reached" in first
     assert "mount the volume of n2" in second
     for now in range(40, 60):
-        log.look(progress(None), down if now % 2 else empty, now)
+        log.look(progress(None), down if now % 2 else status("n2", leader=None), now)
     assert len(caplog.messages) == 10
+
+
+@pytest.mark.parametrize(("seconds", "advised"), [(4, False), (6, True)])
+def test_a_recovery_is_advised_only_when_its_own_cause_has_lasted(seconds, advised, caplog):
+    log, waiting = LeaderLog(5.0), status("n2", "n3", leader=None, waits_for_founding=True)
+    peers = tuple(replace(peer, lost_data=True) for peer in waiting.peers)
+    founded = replace(waiting, waits_for_founding=False, peers=peers)
+    for now in range(20 + seconds):
+        log.look(progress(None), waiting if now < 20 else founded, now)
+    assert ("holdfast recover" in caplog.text) == advised
 
 
 def test_leaders_that_change_all_the_time_do_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
