@@ -1,5 +1,5 @@
 # Alert rules for one Holdfast cluster, scraped as the job "holdfast". Adjust the thresholds to your load.
-# docs/operate/on-call.md says what to do about each alert.
+# Each alert has a finding of `holdfast doctor`, and a row in docs/operate/on-call.md.
 groups:
   - name: holdfast
     rules:
@@ -93,7 +93,8 @@ groups:
 
       - alert: HoldfastStorageNearlyFull
         expr: >-
-          holdfast_storage_disk_free_bytes < 5e9
+          (holdfast_storage_disk_free_bytes < 5e9
+          and holdfast_storage_disk_free_bytes < holdfast_storage_quota_bytes - holdfast_storage_used_bytes)
           or holdfast_storage_used_bytes / holdfast_storage_quota_bytes > 0.8
         for: 5m
         labels: {severity: warning}

@@ -66,10 +66,10 @@ def look_at(cert: Path, key: Path | None, ca: Path | None, now: datetime) -> Loo
         faults += _faults_of_issuer([found, *chain], ca, now)
     ends = found.not_valid_after_utc
     return Looked(
-        name=_common_name(found.subject),
+        name=common_name(found.subject),
         kind=_kind(found),
         hosts=_hosts(found),
-        issuer=_common_name(found.issuer),
+        issuer=common_name(found.issuer),
         begins=found.not_valid_before_utc,
         ends=ends,
         faults=tuple(faults),
@@ -130,8 +130,8 @@ def _faults_of_issuer(chain: list[x509.Certificate], file: Path, now: datetime) 
     if not signers:
         if last == chain[0] and has_signed(last, last):
             return [f"it is self-signed, and not among the authorities in {file}"]
-        issuer = _common_name(last.issuer)
-        if issuer in (_common_name(each.subject) for each in authorities):
+        issuer = common_name(last.issuer)
+        if issuer in (common_name(each.subject) for each in authorities):
             return [
                 f"it was signed by a different authority than the one in {file}: both are called {issuer}"
             ]
@@ -165,6 +165,6 @@ def _hosts(cert: x509.Certificate) -> tuple[str, ...]:
     return (*names.get_values_for_type(x509.DNSName), *addresses)
 
 
-def _common_name(name: x509.Name) -> str:
+def common_name(name: x509.Name) -> str:
     found = name.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(found[0].value) if found else name.rfc4514_string()

@@ -22,34 +22,52 @@ def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
     """Yield the findings about brokers without access, failed requests and records that stay local."""
     for node_id, reason in status.unconfirmed.items():
         advice = f"Check its credentials and mounts. The cause: {reason}"
-        yield _warning(f"Broker {node_id} cannot read the archive", advice)
+        yield _warning("archive_unconfirmed", f"Broker {node_id} cannot read the archive", advice)
     if status.only_deletions_fail:
-        yield _warning("Expired archive objects are not deleted yet", f"The cause: {status.problem}")
+        yield _warning(
+            "archive_deletions", "Expired archive objects are not deleted yet", f"The cause: {status.problem}"
+        )
     elif status.problem:
-        yield _warning("Archiving fails", f"Records stay on the brokers' disks. The cause: {status.problem}")
+        yield _warning(
+            "archive_uploads",
+            "Archiving fails",
+            f"Records stay on the brokers' disks. The cause: {status.problem}",
+        )
     if status.read_problem:
         advice = f"The cause: {status.read_problem}"
         if status.damaged_objects:
             advice += f". The archive has lost {counted(status.damaged_objects, 'object')}; {WAYS_OUT}."
-        yield _warning("Readers cannot get archived records", advice)
+        yield _warning("archive_reads", "Readers cannot get archived records", advice)
     if status.erase_problem:
-        yield _warning("An erase cannot finish", f"It waits because {status.erase_problem}")
+        yield _warning("erase_stuck", "An erase cannot finish", f"It waits because {status.erase_problem}")
     latest = max(status.topics, key=lambda topic: topic.waiting_seconds, default=None)
     if latest is not None and latest.waiting_seconds > _BEHIND_SECONDS:
         title = f"The archive of {latest.name} is {duration(latest.waiting_seconds)} behind"
-        yield _warning(title, "Unless it is catching up, check the store and archive.upload_mib_per_s.")
+        yield _warning(
+            "archive_behind", title, "Unless it is catching up, check the store and archive.upload_mib_per_s."
+        )
     for topic in status.topics:
         if topic.stays_local:
-            yield _warning(f"Topic {topic.name} is not archived", f"The cause: {topic.stays_local}")
+            yield _warning(
+                "archive_local", f"Topic {topic.name} is not archived", f"The cause: {topic.stays_local}"
+            )
     if status.inherited_objects:
         title = f"The archive keeps {counted(status.inherited_objects, 'expired object')} of a former cluster"
-        yield _warning(title, "If that cluster is gone for good, set the archive again with --take-over.")
+        yield _warning(
+            "archive_inherited",
+            title,
+            "If that cluster is gone for good, set the archive again with --take-over.",
+        )
     if status.twin:
-        yield _warning("A twin of this cluster has used the archive", f"The cause: {status.twin}")
+        yield _warning(
+            "archive_twin", "A twin of this cluster has used the archive", f"The cause: {status.twin}"
+        )
     if status.unknown_objects:
         title = f"The archive holds {counted(status.unknown_objects, 'unknown object')}"
-        yield _warning(title, "No broker deletes such objects. `holdfast archive unknown` lists them.")
+        yield _warning(
+            "archive_unknown", title, "No broker deletes such objects. `holdfast archive unknown` lists them."
+        )
 
 
-def _warning(title: str, advice: str) -> Finding:
-    return Finding("warn", title, advice, ("cluster", "archive"), command("archive status"))
+def _warning(kind: str, title: str, advice: str) -> Finding:
+    return Finding(kind, "warn", title, advice, ("cluster", "archive"), command("archive status"))

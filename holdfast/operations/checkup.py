@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from itertools import islice
 from typing import TypeVar
 
-from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
-from holdfast.common.feature_levels import ARCHIVE
+from holdfast import Activity, Client, ClusterHealth, ReplayInfo, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast.common.feature_levels import ARCHIVE, REPLAYS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
-from holdfast.operations.disks import of_slow_leader
-from holdfast.operations.findings import Expiry, Finding, Space
+from holdfast.operations.disks import Space, of_slow_leader, of_space, space_of
+from holdfast.operations.findings import Expiry, Finding
+from holdfast.operations.readings import of_readings
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
 
@@ -49,7 +50,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     Raises:
         UnavailableError: no broker answered.
     """
-    checks, now = _Checks(bus, timeout), datetime.now(UTC)
+    checks, now = _Checks(bus, timeout), bus.clock.now()
     health, history, behind, failing = await asyncio.gather(
         checks.attempt(bus.cluster_health()),
         checks.attempt(bus.activity()),
@@ -61,6 +62,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         raise health
     stuck: dict[str, StuckRecord] = {}
     routes: list[RouteInfo] = []
+    replays: list[ReplayInfo] = []
     tokens: list[TokenInfo] = []
     archive: list[Finding] = []
     unseen: list[Finding] = []
@@ -68,9 +70,10 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if health.leader_id is None:
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     else:
-        stuck, routes, tokens, archive = await asyncio.gather(
+        stuck, routes, replays, tokens, archive = await asyncio.gather(
             checks.stuck(_suspects(behind, failing, limit), now),
             checks.listed(bus.routes(timeout=timeout)),
+            checks.listed(checks.replays(health.info.level)),
             checks.listed(checks.tokens()),
             checks.listed(checks.archive(health.info.level)),
         )
@@ -78,19 +81,21 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         outages = [finding for each in await asyncio.gather(*asked) for finding in each]
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
-    space = findings.space_of(health, activity.samples)
-    expiry = findings.next_expiry(activity, tokens, now)
-    found = [*findings.of_cluster(health, activity, space, expiry, now), *findings.of_replication(health)]
+    space = space_of(health, activity)
+    expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
+    found = [*findings.of_cluster(health, activity, expiry, now), *findings.of_replication(health)]
+    found += of_space(health, activity, space)
     found += [*of_slow_leader(health), *outages, *of_sites(health), *archive[:limit]]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
+    found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
     found += [*findings.of_outboxes(activity, limit), *findings.of_totals(activity)]
     groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
     found += islice(findings.of_dropped_topics(groups), limit)
     found += islice(findings.of_both_ends(routes, groups), limit)
     if checks.failures:
-        found.append(Finding("warn", "Not everything could be checked", checks.failures[0]))
+        found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")
     return Checkup(found, health, activity, behind, space, expiry)
 
@@ -144,12 +149,15 @@ class _Checks:
             f"In group {group}, {found.in_words()}",
             "Check the handler and the services it calls.",
         )
-        return [Finding("warn", title, advice, ("groups", group), command("group retries", group))]
+        return [Finding("outage", "warn", title, advice, ("groups", group), command("group retries", group))]
 
     async def tokens(self) -> list[TokenInfo]:
         """Return all tokens to an administrator, and everybody else's own."""
         access = await self._bus.check_access(action="manage", resource="*", timeout=self._timeout)
         return await self._bus.tokens("" if access.allowed else access.identity, timeout=self._timeout)
+
+    async def replays(self, level: int) -> list[ReplayInfo]:
+        return await self._bus.replays(timeout=self._timeout) if level >= REPLAYS.level else []
 
     async def archive(self, level: int) -> list[Finding]:
         """Return the findings about the archive. The brokers of a lower level may not know the call."""
@@ -168,7 +176,7 @@ class _Checks:
         title = f"Only the topics and groups that {access.identity} may see were checked"
         advice = "Check as an administrator, or let this identity read everything."
         allow = command("auth allow", access.identity, "consume", "*")
-        return [Finding("warn", title, advice, ("cluster", "access"), allow)]
+        return [Finding("unseen", "warn", title, advice, ("cluster", "access"), allow)]
 
 
 def _suspects(behind: Summary | HoldfastError, failing: Summary | HoldfastError, limit: int) -> list[str]:

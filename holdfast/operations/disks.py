@@ -1,14 +1,74 @@
-"""Compares the speed of the brokers' disks."""
+"""Judges the space and the speed of the brokers' disks."""
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 
-from holdfast import ClusterHealth
-from holdfast.operations.findings import Finding
+from holdfast import Activity, ClusterHealth
+from holdfast.operations.findings import FULL_SHARE, Finding
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
+from holdfast.text.sizes import human_bytes
 
 _SLOW_FLUSH_SECONDS = 0.05
 _SLOW_FLUSH_FACTOR = 5
+#: The alert ``HoldfastStorageNearlyFull`` has the same limit.
+_LOW_DISK_BYTES = 5e9
+_FULL_SECONDS = 24 * 3600
+#: Growth is not extrapolated from a shorter history.
+_GROWTH_SECONDS = 300
+_STORE_LESS = "shorten the retention of the largest topics, or archive them"
+
+
+@dataclass(frozen=True, slots=True)
+class Space:
+    """Describes the broker with the least free quota; ``seconds_left`` is None while data does not grow."""
+
+    used: int
+    quota: int
+    seconds_left: float | None
+
+
+def space_of(health: ClusterHealth, activity: Activity) -> Space:
+    """Return the space in use, and how long the rest lasts at the growth of the last hour."""
+    samples = activity.samples
+    infos = [broker.info for broker in health.brokers if broker.info is not None] or [health.info]
+    fullest = min(infos, key=lambda info: info.quota_bytes - info.data_bytes)
+    seconds = (samples[-1].time - samples[0].time).total_seconds() if samples else 0
+    growth = (samples[-1].data_bytes - samples[0].data_bytes) / seconds if seconds >= _GROWTH_SECONDS else 0
+    free = max(0, min([fullest.quota_bytes - fullest.data_bytes, *_disks(activity).values()]))
+    return Space(fullest.data_bytes, fullest.quota_bytes, free / growth if growth > 0 else None)
+
+
+def of_space(health: ClusterHealth, activity: Activity, space: Space) -> Iterator[Finding]:
+    """Yield the findings about brokers that are short of space, by the limit that each reaches first."""
+    disks, topics = _disks(activity), command("topic list")
+    infos = [it.info for it in health.brokers if it.info and it.info.quota_bytes]
+    if health.leader in infos and health.leader and not health.leader.accepting_writes:
+        title = "The cluster refuses records because it is full"
+        advice = f"Give the brokers that are short of space more of it, {_STORE_LESS}."
+        yield Finding("cluster_full", "bad", title, advice, ("topics",), command("cluster status"))
+    for info in infos:
+        node, used, quota = info.node_id, info.data_bytes, info.quota_bytes
+        is_full = info.role == "follower" and info.leader_id and not info.accepting_writes
+        risk = " It cannot store records, so it is no spare." if is_full else ""
+        free = disks.get(node, quota)
+        if free < quota - used and (is_full or free < _LOW_DISK_BYTES):
+            title = f"The file system of broker {node} has {human_bytes(int(free))} left"
+            advice = f"Remove other files from it, enlarge it, {_STORE_LESS}.{risk}"
+            yield Finding("disk_low", "warn", title, advice, ("topics",), topics)
+        elif is_full or used > FULL_SHARE * quota:
+            title = f"Broker {node} has used {used / quota:.0%} of its quota"
+            # Brokers before 0.7 do not report their file systems.
+            check = "" if node in disks else " Check its file system too."
+            advice = f"Raise its quota_bytes, {_STORE_LESS}.{check}{risk}"
+            yield Finding("quota_low", "warn", title, advice, ("topics",), topics)
+    if space.seconds_left and space.seconds_left < _FULL_SECONDS:
+        title = f"A broker will be full in about {duration(space.seconds_left)}"
+        yield Finding("filling", "warn", title, f"Add space, {_STORE_LESS}.", ("topics",), topics)
+
+
+def _disks(activity: Activity) -> dict[str, float]:
+    return {node: value for node, name, _, value in activity.readings if name == "disk_free"}
 
 
 def of_slow_leader(health: ClusterHealth) -> Iterator[Finding]:
@@ -19,4 +79,4 @@ def of_slow_leader(health: ClusterHealth) -> Iterator[Finding]:
     if best is not None and slow >= max(_SLOW_FLUSH_SECONDS, _SLOW_FLUSH_FACTOR * best.flush_seconds):
         title = f"The leader {health.leader_id} has a slow disk: a flush takes {duration(slow, fine=True)}"
         advice = f"Let {best.node_id} lead, which needs {duration(best.flush_seconds, fine=True)}."
-        yield Finding("warn", title, advice, command=command("cluster lead", best.node_id))
+        yield Finding("slow_leader", "warn", title, advice, command=command("cluster lead", best.node_id))

@@ -6,19 +6,21 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import product
+from pathlib import Path
 from typing import Literal
 
 from holdfast import (
     Activity,
-    ActivitySample,
     ClusterHealth,
     GroupInfo,
+    ReplayInfo,
     RouteInfo,
     StuckRecord,
     Summary,
     TokenInfo,
 )
 from holdfast.common.repartitioning import is_repartitioning
+from holdfast.common.target import FileName
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.text.plain_text import preview
 from holdfast.text.rounding import duration
@@ -27,11 +29,10 @@ from holdfast.text.sizes import counted
 
 #: A group needs a person when its oldest unsettled record is this old.
 BEHIND_SECONDS = 60
-_FULL_SHARE = 0.8
-_FULL_SECONDS = 24 * 3600
-#: Growth is not extrapolated from a shorter history.
-_GROWTH_SECONDS = 300
-_EXPIRY = timedelta(days=14)
+FULL_SHARE = 0.8
+_BEHIND_ENTRIES = 10_000
+_SLOW_COMMIT_SECONDS = 0.5
+EXPIRY = timedelta(days=14)
 _ELECTIONS_PER_HOUR = 4
 
 
@@ -39,20 +40,13 @@ _ELECTIONS_PER_HOUR = 4
 class Finding:
     """Describes one thing that needs a person, with the console's page and the command that help."""
 
+    #: Scripts may rely on this name. Each kind has a row in ``tests/monitoring/findings``.
+    kind: str
     level: Literal["bad", "warn"]
     title: str
     advice: str
     page: tuple[str, ...] = ("cluster",)
     command: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Space:
-    """Describes the broker with the least free quota; ``seconds_left`` is None while data does not grow."""
-
-    used: int
-    quota: int
-    seconds_left: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,36 +56,40 @@ class Expiry:
     what: str
     at: datetime
     command: str
+    advice: str = "Renew it, and copy the new files to where they are used."
 
 
-def space_of(health: ClusterHealth, samples: Sequence[ActivitySample]) -> Space:
-    """Return the space in use, and how long the rest lasts at the growth of the last hour."""
-    infos = [broker.info for broker in health.brokers if broker.info is not None] or [health.info]
-    fullest = min(infos, key=lambda info: info.quota_bytes - info.data_bytes)
-    seconds = (samples[-1].time - samples[0].time).total_seconds() if samples else 0
-    growth = (samples[-1].data_bytes - samples[0].data_bytes) / seconds if seconds >= _GROWTH_SECONDS else 0
-    free = max(0, fullest.quota_bytes - fullest.data_bytes)
-    return Space(fullest.data_bytes, fullest.quota_bytes, free / growth if growth > 0 else None)
-
-
-def next_expiry(activity: Activity, tokens: Iterable[TokenInfo], now: datetime) -> Expiry | None:
-    """Return the certificate or the valid token that expires first."""
+def next_expiry(
+    activity: Activity, tokens: Iterable[TokenInfo], now: datetime, ca: FileName | None = None
+) -> Expiry | None:
+    """Return the certificate or the valid token that expires first, including the caller's file ``ca``."""
     found = [
         Expiry(f"certificate of {node}", at, command("security renew", node))
         for node, at in activity.certificates
     ]
     found += [
-        Expiry(f"token of {token.identity}", token.expires_at, command("auth token create", token.identity))
+        Expiry(
+            f"token of {token.identity}",
+            token.expires_at,
+            command("auth token create", token.identity),
+            f"Give its programs a new token, and then run `{command('auth token revoke', token.id)}`.",
+        )
         for token in tokens
         if token.expires_at is not None and token.expires_at > now
     ]
+    if ca is not None:
+        from cryptography import x509  # noqa: PLC0415  (Plain connections start faster without it.)
+
+        at = max(it.not_valid_after_utc for it in x509.load_pem_x509_certificates(Path(ca).read_bytes()))
+        advice = "Replace this file, here and at other clients, with the renewed ca.crt."
+        found.append(Expiry(f"authority in {ca}", at, command("security show", ca), advice))
     return min(found, key=lambda each: each.at, default=None)
 
 
 def of_cluster(
-    health: ClusterHealth, activity: Activity, space: Space, expiry: Expiry | None, now: datetime
+    health: ClusterHealth, activity: Activity, expiry: Expiry | None, now: datetime
 ) -> Iterator[Finding]:
-    """Yield the findings about brokers, space and credentials."""
+    """Yield the findings about brokers, slow commits and credentials."""
     status = command("cluster status")
     if health.problem:
         title = (
@@ -99,36 +97,41 @@ def of_cluster(
             if health.leader_id is None
             else "The brokers have different histories"
         )
-        yield Finding("bad", title, health.problem[0].upper() + health.problem[1:], command=status)
+        yield Finding(
+            "no_cluster", "bad", title, health.problem[0].upper() + health.problem[1:], command=status
+        )
     for broker in health.brokers:
         # The brokers of a lost site have a finding of their own.
         if broker.info is None and broker.node_id not in health.info.unfenced:
             risk = " The next failure stops writes." if health.may_fail == 0 else ""
             advice = f"Start it again at {broker.address}, or replace it if its disk is lost.{risk}"
-            yield Finding("warn", f"Broker {broker.node_id} does not answer", advice, command=status)
-    reduce = "Shorten the retention of the largest topics, archive them, or raise the brokers' quota."
-    leader = health.leader
-    if leader is not None and leader.quota_bytes and not leader.accepting_writes:
-        yield Finding("bad", "The cluster refuses records because it is full", reduce, ("topics",))
-    elif space.quota and space.used > _FULL_SHARE * space.quota:
-        yield Finding(
-            "warn", f"A broker has used {space.used / space.quota:.0%} of its quota", reduce, ("topics",)
-        )
-    elif space.seconds_left is not None and space.seconds_left < _FULL_SECONDS:
-        yield Finding(
-            "warn", f"A broker will be full in about {duration(space.seconds_left)}", reduce, ("topics",)
-        )
+            yield Finding(
+                "broker_down", "warn", f"Broker {broker.node_id} does not answer", advice, command=status
+            )
     recent = sum(now - each.time < timedelta(hours=1) for each in activity.elections)
     if recent >= _ELECTIONS_PER_HOUR:
         advice = (
             "Unless you are restarting brokers, check their disks, their load and the network between them."
         )
-        yield Finding("warn", f"There were {recent} elections in the last hour", advice)
-    if expiry is not None and expiry.at - now < _EXPIRY:
+        yield Finding("elections", "warn", f"There were {recent} elections in the last hour", advice)
+    times = [
+        it.commit_p99 for it in activity.samples if it.commit_p99 and now - it.time < timedelta(minutes=5)
+    ]
+    # One slow sample among many, as at an election, needs no person.
+    if len(slow := [it for it in times if it > _SLOW_COMMIT_SECONDS]) >= 3:
+        title = f"Writes are slow: a commit takes up to {duration(max(slow), fine=True)}"
+        advice = "Move other work off the brokers' disks and processors, and check the network between them."
+        yield Finding("slow_commits", "warn", title, advice, command=status)
+    if expiry is not None and expiry.at - now < EXPIRY:
         left = (expiry.at - now).total_seconds()
         title = f"The {expiry.what} " + (f"expires in {duration(left)}" if left > 0 else "has expired")
         yield Finding(
-            "warn" if left > 0 else "bad", title, "Replace it.", ("cluster", "access"), expiry.command
+            "expiry",
+            "warn" if left > 0 else "bad",
+            title,
+            expiry.advice,
+            ("cluster", "access"),
+            expiry.command,
         )
 
 
@@ -142,21 +145,33 @@ def of_replication(health: ClusterHealth) -> Iterator[Finding]:
         if broker.info is not None and broker.node_id in cut_off:
             title = f"The leader cannot reach broker {broker.node_id}"
             advice = "Check the network between the brokers' peer ports, and their logs."
-            yield Finding("warn", title, advice, command=command("cluster status"))
+            yield Finding("cut_off", "warn", title, advice, command=command("cluster status"))
         elif broker.role == "joining":
             title, advice = (
                 f"Broker {broker.node_id} does not vote yet",
                 "Stop no other broker until it does.",
             )
-            yield Finding("warn", title, advice, command=command("cluster status", wait=True))
+            yield Finding("joining", "warn", title, advice, command=command("cluster status", wait=True))
+        elif broker.role == "follower" and (broker.lag_entries or 0) > _BEHIND_ENTRIES:
+            title = f"Broker {broker.node_id} is {broker.lag_entries:,} log entries behind"
+            advice = "If the lag falls, wait. Otherwise check the broker's disk and network."
+            yield Finding("follower_behind", "warn", title, advice, command=command("cluster status"))
+    if sum(not member.learner for member in leader.members) == 2:
+        title = "The cluster has two voters, so the failure of either stops writes"
+        advice = (
+            "Unless a third broker is catching up, start one with --join, and run `holdfast cluster add`."
+        )
+        yield Finding("two_voters", "warn", title, advice, command=command("cluster status"))
 
 
 def of_totals(activity: Activity) -> Iterator[Finding]:
     """Yield a finding for each limit on the cluster's totals that is nearly reached."""
     for name, used, maximum, remedy in activity.limits:
-        if used >= _FULL_SHARE * maximum:
+        if used >= FULL_SHARE * maximum:
             title = f"The cluster has {used:,} of at most {maximum:,} {name.replace('_', ' ')}"
-            yield Finding("warn" if used < maximum else "bad", title, f"{remedy[:1].upper()}{remedy[1:]}.")
+            yield Finding(
+                "limit", "warn" if used < maximum else "bad", title, f"{remedy[:1].upper()}{remedy[1:]}."
+            )
 
 
 def of_vacuum(health: ClusterHealth) -> Iterator[Finding]:
@@ -164,7 +179,9 @@ def of_vacuum(health: ClusterHealth) -> Iterator[Finding]:
     if names := ", ".join(each.node_id for each in health.brokers if each.info and each.info.needs_vacuum):
         advice = "Stop one broker after the other, and vacuum its data directory."
         vacuum = command("vacuum", data_dir="DIR")
-        yield Finding("warn", f"The files of {names} may still hold erased records", advice, command=vacuum)
+        yield Finding(
+            "vacuum", "warn", f"The files of {names} may still hold erased records", advice, command=vacuum
+        )
 
 
 def of_groups(
@@ -178,11 +195,13 @@ def of_groups(
     for name, use in sorted(failing.near_pauses.items()):
         title = f"Waiting records are filling a partition of group {name}"
         advice = f"{use}. Fix their cause, or make them dead letters."
-        yield Finding("warn", title, advice, ("groups", name), command("group retries", name))
+        yield Finding("near_pause", "warn", title, advice, ("groups", name), command("group retries", name))
     for name, loss in sorted(failing.recent_losses.items()):
         title = f"Group {name} has missed records"
         advice = f"It has {loss}. If retention was the cause, increase it or add workers."
-        yield Finding("warn", title, advice, ("groups", name), command("group describe", name))
+        yield Finding(
+            "group_missed", "warn", title, advice, ("groups", name), command("group describe", name)
+        )
     for name, record in stuck.items():
         what = "A record" if record.key is None else f"Key {preview(record.key, 60)}"
         title = (
@@ -194,10 +213,12 @@ def of_groups(
             )
         else:
             advice = f"Fix the cause in the handler. Its last error: {record.retry.errors[-1][1]}"
-        yield Finding("warn", title, advice, ("groups", name), command("group retries", name))
+        yield Finding("stuck", "warn", title, advice, ("groups", name), command("group retries", name))
     for name, failures in sorted(failing.failing_filters.items()):
         title = f"The filter of group {name} fails"
-        yield Finding("warn", title, f"{failures}.", ("groups", name), command("group describe", name))
+        yield Finding(
+            "filter_fails", "warn", title, f"{failures}.", ("groups", name), command("group describe", name)
+        )
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in stuck]
     for group in late[:limit]:
         advice = (
@@ -206,10 +227,18 @@ def of_groups(
             else "It has no members. Start a worker, or delete the group if nobody needs it."
         )
         title = f"Group {group.name} is {duration(group.lag_seconds)} behind"
-        yield Finding("warn", title, advice, ("groups", group.name), command("group describe", group.name))
+        yield Finding(
+            "group_behind",
+            "warn",
+            title,
+            advice,
+            ("groups", group.name),
+            command("group describe", group.name),
+        )
     for topic in failing.topics[:limit]:
         if topic.dead_letters:
             yield Finding(
+                "dead_letters",
                 "warn",
                 f"{topic.name} holds {counted(topic.dead_letters, 'dead letter')}",
                 "Fix the cause and redrive them, or discard them.",
@@ -229,24 +258,31 @@ def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
             advice = (
                 "Rows of this topic are set aside. In strict order, the later rows of their keys wait too."
             )
-        yield Finding("warn", title, advice, ("topics",), command("topic describe", topic))
+        yield Finding("outbox_late", "warn", title, advice, ("topics",), command("topic describe", topic))
     for table, topic, rows in activity.set_aside[:limit]:
         title = f"Outbox {table!r} has set aside {counted(rows, 'row')} for topic {topic!r}"
         advice = (
             "The table's column `failed` has the cause. Fix it and call outbox.resend(), or delete the rows."
         )
-        yield Finding("warn", title, advice, ("topics",))
+        yield Finding("outbox_set_aside", "warn", title, advice, ("topics",))
 
 
 def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterator[Finding]:
     """Yield the findings about routes that wait or fail."""
     for route in [route for route in routes if route.state == "waiting"][:limit]:
         title, advice = f"Route {route.name} is waiting", f"Remove the cause: {route.reason}"
-        yield Finding("warn", title, advice, ("routing",), command("route describe", route.name))
+        yield Finding(
+            "route_waits", "warn", title, advice, ("routing",), command("route describe", route.name)
+        )
     for route in [route for route in routes if _is_failing(route, now)][:limit]:
         advice = Failures(route.errors, route.last_error).in_words("The route") + "."
         yield Finding(
-            "warn", f"Route {route.name} fails", advice, ("routing",), command("route describe", route.name)
+            "route_fails",
+            "warn",
+            f"Route {route.name} fails",
+            advice,
+            ("routing",),
+            command("route describe", route.name),
         )
 
 
@@ -255,7 +291,29 @@ def of_dropped_topics(groups: Sequence[GroupInfo]) -> Iterator[Finding]:
     for group in (each for each in groups if each.dropped_topics):
         title = f"Group {group.name} no longer reads {', '.join(group.dropped_topics)}, which a handler names"
         advice = "Restart the worker, which adds its topics again, or deploy a handler without them."
-        yield Finding("warn", title, advice, ("groups", group.name), command("group describe", group.name))
+        yield Finding(
+            "dropped_topics",
+            "warn",
+            title,
+            advice,
+            ("groups", group.name),
+            command("group describe", group.name),
+        )
+
+
+def of_replays(replays: Sequence[ReplayInfo], now: datetime) -> Iterator[Finding]:
+    """Yield the findings about named replays that no worker takes, or that retention has overtaken."""
+    for replay in replays:
+        page, listing = ("groups", replay.group), command("group replay list")
+        if replay.missed:
+            title = f"Replay {replay.name} has missed {counted(replay.missed, 'record')}"
+            advice = "A backup may still have them. Cancel the replay when it has finished."
+            yield Finding("replay_missed", "warn", title, advice, page, listing)
+        is_old = (now - replay.started_at).total_seconds() >= BEHIND_SECONDS
+        if is_old and replay.state == "running" and not replay.members:
+            title = f"No worker of group {replay.group} accepts replay {replay.name}"
+            advice = "Start a worker whose handler has on_replay=, or cancel the replay."
+            yield Finding("replay_waits", "warn", title, advice, page, listing)
 
 
 def of_both_ends(routes: Sequence[RouteInfo], groups: Sequence[GroupInfo]) -> Iterator[Finding]:
@@ -264,7 +322,12 @@ def of_both_ends(routes: Sequence[RouteInfo], groups: Sequence[GroupInfo]) -> It
         if group.definition and (warning := group.definition.both_ends_in_words(route)):
             title, advice = f"Group {group.name} reads both ends of a route", f"The {warning}."
             yield Finding(
-                "warn", title, advice, ("groups", group.name), command("group describe", group.name)
+                "both_ends",
+                "warn",
+                title,
+                advice,
+                ("groups", group.name),
+                command("group describe", group.name),
             )
 
 

@@ -12,6 +12,8 @@ from holdfast.text.sizes import human_bytes
 
 #: The alert ``HoldfastStandbyBehind`` has the same limit.
 _BEHIND_SECONDS = 30
+#: A removed broker is never fenced, so a site that may just be restarting is given this long.
+_GONE_SECONDS = 600
 
 
 def leader_view(health: ClusterHealth) -> ClusterInfo:
@@ -54,12 +56,19 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
             f"that is lost, or switch back to {leaving[0].site}."
         )
         yield Finding(
-            "warn", f"The switch to site {info.active_site} has not finished", advice, command=status
+            "switching",
+            "warn",
+            f"The switch to site {info.active_site} has not finished",
+            advice,
+            command=status,
         )
     if info.unfenced:
         title = f"These brokers of the lost site are not fenced yet: {', '.join(info.unfenced)}"
         advice = "They may accept records until they reach this site. If they are gone for good, remove them."
-        yield Finding("warn", title, advice, command=command("cluster remove", *info.unfenced))
+        # A promotion restarts a broker, so it is at least as old as the youngest process.
+        lasted = min(it.info.uptime_seconds for it in health.brokers if it.info) >= _GONE_SECONDS
+        step = command("cluster remove", *info.unfenced) if lasted else status
+        yield Finding("unfenced", "warn", title, advice, command=step)
     answers = {each.node_id: each.info for each in health.brokers if each.role != "foreign"}
     for member in info.members:
         if (member.lag_seconds or 0) > _BEHIND_SECONDS:
@@ -68,13 +77,17 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
                 "the network between the sites."
             )
             yield Finding(
-                "warn", f"Standby {member.node_id} is {describe_lag(member)}", advice, command=status
+                "standby_behind",
+                "warn",
+                f"Standby {member.node_id} is {describe_lag(member)}",
+                advice,
+                command=status,
             )
         answer = answers.get(member.node_id)
         # A broker that does not know the caller tells neither its release nor any site.
         if answer is not None and answer.version and info.version and answer.site != member.site:
             title = f"The setting site={answer.site!r} of broker {member.node_id} has no effect"
-            yield Finding("warn", title, _site_advice(member), command=status)
+            yield Finding("site_ignored", "warn", title, _site_advice(member), command=status)
 
 
 def _leaving(info: ClusterInfo) -> list[MemberInfo]:

@@ -246,7 +246,8 @@ class Relay:
         """Tell the brokers what is late or set aside. Publishing never depends on the answer."""
         if (report := getattr(self._bus, "report_outbox", None)) is None:
             return  # The user's own publisher needs only the methods of ``Publisher``.
-        for topic, (rows, age) in (dict.fromkeys(before, Backlog()) | stuck).items():
+        # The report without a topic says only that the table is read.
+        for topic, (rows, age) in (dict.fromkeys(before, Backlog()) | stuck | {"": Backlog()}).items():
             try:
                 await report(self._outbox.table, topic, rows, age=age)
             except HoldfastError as error:

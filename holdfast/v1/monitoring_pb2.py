@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from holdfast.v1 import groups_pb2 as holdfast_dot_v1_dot_groups__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1choldfast/v1/monitoring.proto\x12\x0bholdfast.v1\x1a\x18holdfast/v1/groups.proto\"`\n\x0cOutboxReport\x12\r\n\x05table\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0c\n\x04rows\x18\x03 \x01(\x04\x12\x0f\n\x07time_us\x18\x04 \x01(\x03\x12\x13\n\x0b\x61ge_seconds\x18\x05 \x01(\x01\"V\n\x13ReportOutboxRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0c\n\x04rows\x18\x03 \x01(\x04\x12\x13\n\x0b\x61ge_seconds\x18\x04 \x01(\x01\"\x16\n\x14ReportOutboxResponse\"&\n\x12GetActivityRequest\x12\x10\n\x08\x61\x66ter_us\x18\x01 \x01(\x03\"\xf2\x01\n\x13GetActivityResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12,\n\x07samples\x18\x02 \x03(\x0b\x32\x1b.holdfast.v1.ActivitySample\x12(\n\telections\x18\x03 \x03(\x0b\x32\x15.holdfast.v1.Election\x12\x1e\n\x16\x63\x65rtificate_expires_us\x18\x04 \x01(\x03\x12+\n\x08outboxes\x18\x05 \x03(\x0b\x32\x19.holdfast.v1.OutboxReport\x12%\n\x06limits\x18\x06 \x03(\x0b\x32\x15.holdfast.v1.LimitUse\"G\n\x08LimitUse\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04used\x18\x02 \x01(\x04\x12\x0f\n\x07maximum\x18\x03 \x01(\x04\x12\x0e\n\x06remedy\x18\x04 \x01(\t\"\xf1\x01\n\x0e\x41\x63tivitySample\x12\x0f\n\x07time_us\x18\x01 \x01(\x03\x12\x1b\n\x13\x61ppended_per_second\x18\x02 \x01(\x01\x12\x1a\n\x12settled_per_second\x18\x03 \x01(\x01\x12\"\n\x15\x63ommit_median_seconds\x18\x04 \x01(\x01H\x00\x88\x01\x01\x12\x1f\n\x12\x63ommit_p99_seconds\x18\x05 \x01(\x01H\x01\x88\x01\x01\x12\x0b\n\x03lag\x18\x06 \x01(\x04\x12\x12\n\ndata_bytes\x18\x07 \x01(\x04\x42\x18\n\x16_commit_median_secondsB\x15\n\x13_commit_p99_seconds\"<\n\x08\x45lection\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x11\n\tleader_id\x18\x02 \x01(\t\x12\x0f\n\x07time_us\x18\x03 \x01(\x03\"h\n\x11GetSummaryRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x15\n\rfailures_only\x18\x03 \x01(\x08\x12\x0c\n\x04skip\x18\x04 \x01(\r\x12\r\n\x05limit\x18\x05 \x01(\r\"\x9c\x05\n\x12GetSummaryResponse\x12\x10\n\x08\x61s_of_us\x18\x01 \x01(\x03\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.holdfast.v1.TopicSummary\x12)\n\x06groups\x18\x03 \x03(\x0b\x32\x19.holdfast.v1.GroupSummary\x12\x13\n\x0btopic_count\x18\x04 \x01(\r\x12\x13\n\x0bgroup_count\x18\x05 \x01(\r\x12\x44\n\x0broute_rates\x18\x06 \x03(\x0b\x32/.holdfast.v1.GetSummaryResponse.RouteRatesEntry\x12L\n\x0f\x66\x61iling_filters\x18\x07 \x03(\x0b\x32\x33.holdfast.v1.GetSummaryResponse.FailingFiltersEntry\x12H\n\rrecent_losses\x18\x08 \x03(\x0b\x32\x31.holdfast.v1.GetSummaryResponse.RecentLossesEntry\x12\x44\n\x0bnear_pauses\x18\t \x03(\x0b\x32/.holdfast.v1.GetSummaryResponse.NearPausesEntry\x1a\x31\n\x0fRouteRatesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x1a\x35\n\x13\x46\x61ilingFiltersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x33\n\x11RecentLossesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x31\n\x0fNearPausesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x99\x01\n\x0cTopicSummary\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\r\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\x12\x1b\n\x13\x61ppended_per_second\x18\x05 \x01(\x01\x12\x19\n\x0c\x64\x65\x61\x64_letters\x18\x06 \x01(\x04H\x00\x88\x01\x01\x42\x0f\n\r_dead_letters\"\xb8\x01\n\x0cGroupSummary\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x0f\n\x07members\x18\x03 \x01(\r\x12\x0b\n\x03lag\x18\x04 \x01(\x04\x12\x13\n\x0blag_seconds\x18\x05 \x01(\x01\x12\x10\n\x08retrying\x18\x06 \x01(\x04\x12\x0e\n\x06parked\x18\x07 \x01(\x04\x12\x1a\n\x12settled_per_second\x18\x08 \x01(\x01\x12\x19\n\x11\x64\x65\x61\x64_letter_topic\x18\t \x01(\t\"H\n\x17ListStuckRecordsRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\x12\x0f\n\x07held_ms\x18\x03 \x01(\r\"E\n\x18ListStuckRecordsResponse\x12)\n\x07records\x18\x01 \x03(\x0b\x32\x18.holdfast.v1.StuckRecord\"\xa5\x01\n\x0bStuckRecord\x12&\n\x05place\x18\x01 \x01(\x0b\x32\x17.holdfast.v1.RetryPlace\x12\x10\n\x03key\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08since_us\x18\x03 \x01(\x03\x12\x0e\n\x06member\x18\x04 \x01(\t\x12!\n\x05retry\x18\x05 \x01(\x0b\x32\x12.holdfast.v1.Retry\x12\x0f\n\x07held_up\x18\x06 \x01(\x04\x42\x06\n\x04_key2\xe3\x02\n\nMonitoring\x12P\n\x0bGetActivity\x12\x1f.holdfast.v1.GetActivityRequest\x1a .holdfast.v1.GetActivityResponse\x12M\n\nGetSummary\x12\x1e.holdfast.v1.GetSummaryRequest\x1a\x1f.holdfast.v1.GetSummaryResponse\x12_\n\x10ListStuckRecords\x12$.holdfast.v1.ListStuckRecordsRequest\x1a%.holdfast.v1.ListStuckRecordsResponse\x12S\n\x0cReportOutbox\x12 .holdfast.v1.ReportOutboxRequest\x1a!.holdfast.v1.ReportOutboxResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1choldfast/v1/monitoring.proto\x12\x0bholdfast.v1\x1a\x18holdfast/v1/groups.proto\"`\n\x0cOutboxReport\x12\r\n\x05table\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0c\n\x04rows\x18\x03 \x01(\x04\x12\x0f\n\x07time_us\x18\x04 \x01(\x03\x12\x13\n\x0b\x61ge_seconds\x18\x05 \x01(\x01\"V\n\x13ReportOutboxRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0c\n\x04rows\x18\x03 \x01(\x04\x12\x13\n\x0b\x61ge_seconds\x18\x04 \x01(\x01\"\x16\n\x14ReportOutboxResponse\"&\n\x12GetActivityRequest\x12\x10\n\x08\x61\x66ter_us\x18\x01 \x01(\x03\"\x9a\x02\n\x13GetActivityResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12,\n\x07samples\x18\x02 \x03(\x0b\x32\x1b.holdfast.v1.ActivitySample\x12(\n\telections\x18\x03 \x03(\x0b\x32\x15.holdfast.v1.Election\x12\x1e\n\x16\x63\x65rtificate_expires_us\x18\x04 \x01(\x03\x12+\n\x08outboxes\x18\x05 \x03(\x0b\x32\x19.holdfast.v1.OutboxReport\x12%\n\x06limits\x18\x06 \x03(\x0b\x32\x15.holdfast.v1.LimitUse\x12&\n\x08readings\x18\x07 \x03(\x0b\x32\x14.holdfast.v1.Reading\"7\n\x07Reading\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x01\"G\n\x08LimitUse\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04used\x18\x02 \x01(\x04\x12\x0f\n\x07maximum\x18\x03 \x01(\x04\x12\x0e\n\x06remedy\x18\x04 \x01(\t\"\xf1\x01\n\x0e\x41\x63tivitySample\x12\x0f\n\x07time_us\x18\x01 \x01(\x03\x12\x1b\n\x13\x61ppended_per_second\x18\x02 \x01(\x01\x12\x1a\n\x12settled_per_second\x18\x03 \x01(\x01\x12\"\n\x15\x63ommit_median_seconds\x18\x04 \x01(\x01H\x00\x88\x01\x01\x12\x1f\n\x12\x63ommit_p99_seconds\x18\x05 \x01(\x01H\x01\x88\x01\x01\x12\x0b\n\x03lag\x18\x06 \x01(\x04\x12\x12\n\ndata_bytes\x18\x07 \x01(\x04\x42\x18\n\x16_commit_median_secondsB\x15\n\x13_commit_p99_seconds\"<\n\x08\x45lection\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x11\n\tleader_id\x18\x02 \x01(\t\x12\x0f\n\x07time_us\x18\x03 \x01(\x03\"h\n\x11GetSummaryRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x15\n\rfailures_only\x18\x03 \x01(\x08\x12\x0c\n\x04skip\x18\x04 \x01(\r\x12\r\n\x05limit\x18\x05 \x01(\r\"\x9c\x05\n\x12GetSummaryResponse\x12\x10\n\x08\x61s_of_us\x18\x01 \x01(\x03\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.holdfast.v1.TopicSummary\x12)\n\x06groups\x18\x03 \x03(\x0b\x32\x19.holdfast.v1.GroupSummary\x12\x13\n\x0btopic_count\x18\x04 \x01(\r\x12\x13\n\x0bgroup_count\x18\x05 \x01(\r\x12\x44\n\x0broute_rates\x18\x06 \x03(\x0b\x32/.holdfast.v1.GetSummaryResponse.RouteRatesEntry\x12L\n\x0f\x66\x61iling_filters\x18\x07 \x03(\x0b\x32\x33.holdfast.v1.GetSummaryResponse.FailingFiltersEntry\x12H\n\rrecent_losses\x18\x08 \x03(\x0b\x32\x31.holdfast.v1.GetSummaryResponse.RecentLossesEntry\x12\x44\n\x0bnear_pauses\x18\t \x03(\x0b\x32/.holdfast.v1.GetSummaryResponse.NearPausesEntry\x1a\x31\n\x0fRouteRatesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x1a\x35\n\x13\x46\x61ilingFiltersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x33\n\x11RecentLossesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x31\n\x0fNearPausesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x99\x01\n\x0cTopicSummary\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\r\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\x12\x1b\n\x13\x61ppended_per_second\x18\x05 \x01(\x01\x12\x19\n\x0c\x64\x65\x61\x64_letters\x18\x06 \x01(\x04H\x00\x88\x01\x01\x42\x0f\n\r_dead_letters\"\xb8\x01\n\x0cGroupSummary\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x0f\n\x07members\x18\x03 \x01(\r\x12\x0b\n\x03lag\x18\x04 \x01(\x04\x12\x13\n\x0blag_seconds\x18\x05 \x01(\x01\x12\x10\n\x08retrying\x18\x06 \x01(\x04\x12\x0e\n\x06parked\x18\x07 \x01(\x04\x12\x1a\n\x12settled_per_second\x18\x08 \x01(\x01\x12\x19\n\x11\x64\x65\x61\x64_letter_topic\x18\t \x01(\t\"H\n\x17ListStuckRecordsRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\x12\x0f\n\x07held_ms\x18\x03 \x01(\r\"E\n\x18ListStuckRecordsResponse\x12)\n\x07records\x18\x01 \x03(\x0b\x32\x18.holdfast.v1.StuckRecord\"\xa5\x01\n\x0bStuckRecord\x12&\n\x05place\x18\x01 \x01(\x0b\x32\x17.holdfast.v1.RetryPlace\x12\x10\n\x03key\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08since_us\x18\x03 \x01(\x03\x12\x0e\n\x06member\x18\x04 \x01(\t\x12!\n\x05retry\x18\x05 \x01(\x0b\x32\x12.holdfast.v1.Retry\x12\x0f\n\x07held_up\x18\x06 \x01(\x04\x42\x06\n\x04_key2\xe3\x02\n\nMonitoring\x12P\n\x0bGetActivity\x12\x1f.holdfast.v1.GetActivityRequest\x1a .holdfast.v1.GetActivityResponse\x12M\n\nGetSummary\x12\x1e.holdfast.v1.GetSummaryRequest\x1a\x1f.holdfast.v1.GetSummaryResponse\x12_\n\x10ListStuckRecords\x12$.holdfast.v1.ListStuckRecordsRequest\x1a%.holdfast.v1.ListStuckRecordsResponse\x12S\n\x0cReportOutbox\x12 .holdfast.v1.ReportOutboxRequest\x1a!.holdfast.v1.ReportOutboxResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -50,35 +50,37 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETACTIVITYREQUEST']._serialized_start=281
   _globals['_GETACTIVITYREQUEST']._serialized_end=319
   _globals['_GETACTIVITYRESPONSE']._serialized_start=322
-  _globals['_GETACTIVITYRESPONSE']._serialized_end=564
-  _globals['_LIMITUSE']._serialized_start=566
-  _globals['_LIMITUSE']._serialized_end=637
-  _globals['_ACTIVITYSAMPLE']._serialized_start=640
-  _globals['_ACTIVITYSAMPLE']._serialized_end=881
-  _globals['_ELECTION']._serialized_start=883
-  _globals['_ELECTION']._serialized_end=943
-  _globals['_GETSUMMARYREQUEST']._serialized_start=945
-  _globals['_GETSUMMARYREQUEST']._serialized_end=1049
-  _globals['_GETSUMMARYRESPONSE']._serialized_start=1052
-  _globals['_GETSUMMARYRESPONSE']._serialized_end=1720
-  _globals['_GETSUMMARYRESPONSE_ROUTERATESENTRY']._serialized_start=1512
-  _globals['_GETSUMMARYRESPONSE_ROUTERATESENTRY']._serialized_end=1561
-  _globals['_GETSUMMARYRESPONSE_FAILINGFILTERSENTRY']._serialized_start=1563
-  _globals['_GETSUMMARYRESPONSE_FAILINGFILTERSENTRY']._serialized_end=1616
-  _globals['_GETSUMMARYRESPONSE_RECENTLOSSESENTRY']._serialized_start=1618
-  _globals['_GETSUMMARYRESPONSE_RECENTLOSSESENTRY']._serialized_end=1669
-  _globals['_GETSUMMARYRESPONSE_NEARPAUSESENTRY']._serialized_start=1671
-  _globals['_GETSUMMARYRESPONSE_NEARPAUSESENTRY']._serialized_end=1720
-  _globals['_TOPICSUMMARY']._serialized_start=1723
-  _globals['_TOPICSUMMARY']._serialized_end=1876
-  _globals['_GROUPSUMMARY']._serialized_start=1879
-  _globals['_GROUPSUMMARY']._serialized_end=2063
-  _globals['_LISTSTUCKRECORDSREQUEST']._serialized_start=2065
-  _globals['_LISTSTUCKRECORDSREQUEST']._serialized_end=2137
-  _globals['_LISTSTUCKRECORDSRESPONSE']._serialized_start=2139
-  _globals['_LISTSTUCKRECORDSRESPONSE']._serialized_end=2208
-  _globals['_STUCKRECORD']._serialized_start=2211
-  _globals['_STUCKRECORD']._serialized_end=2376
-  _globals['_MONITORING']._serialized_start=2379
-  _globals['_MONITORING']._serialized_end=2734
+  _globals['_GETACTIVITYRESPONSE']._serialized_end=604
+  _globals['_READING']._serialized_start=606
+  _globals['_READING']._serialized_end=661
+  _globals['_LIMITUSE']._serialized_start=663
+  _globals['_LIMITUSE']._serialized_end=734
+  _globals['_ACTIVITYSAMPLE']._serialized_start=737
+  _globals['_ACTIVITYSAMPLE']._serialized_end=978
+  _globals['_ELECTION']._serialized_start=980
+  _globals['_ELECTION']._serialized_end=1040
+  _globals['_GETSUMMARYREQUEST']._serialized_start=1042
+  _globals['_GETSUMMARYREQUEST']._serialized_end=1146
+  _globals['_GETSUMMARYRESPONSE']._serialized_start=1149
+  _globals['_GETSUMMARYRESPONSE']._serialized_end=1817
+  _globals['_GETSUMMARYRESPONSE_ROUTERATESENTRY']._serialized_start=1609
+  _globals['_GETSUMMARYRESPONSE_ROUTERATESENTRY']._serialized_end=1658
+  _globals['_GETSUMMARYRESPONSE_FAILINGFILTERSENTRY']._serialized_start=1660
+  _globals['_GETSUMMARYRESPONSE_FAILINGFILTERSENTRY']._serialized_end=1713
+  _globals['_GETSUMMARYRESPONSE_RECENTLOSSESENTRY']._serialized_start=1715
+  _globals['_GETSUMMARYRESPONSE_RECENTLOSSESENTRY']._serialized_end=1766
+  _globals['_GETSUMMARYRESPONSE_NEARPAUSESENTRY']._serialized_start=1768
+  _globals['_GETSUMMARYRESPONSE_NEARPAUSESENTRY']._serialized_end=1817
+  _globals['_TOPICSUMMARY']._serialized_start=1820
+  _globals['_TOPICSUMMARY']._serialized_end=1973
+  _globals['_GROUPSUMMARY']._serialized_start=1976
+  _globals['_GROUPSUMMARY']._serialized_end=2160
+  _globals['_LISTSTUCKRECORDSREQUEST']._serialized_start=2162
+  _globals['_LISTSTUCKRECORDSREQUEST']._serialized_end=2234
+  _globals['_LISTSTUCKRECORDSRESPONSE']._serialized_start=2236
+  _globals['_LISTSTUCKRECORDSRESPONSE']._serialized_end=2305
+  _globals['_STUCKRECORD']._serialized_start=2308
+  _globals['_STUCKRECORD']._serialized_end=2473
+  _globals['_MONITORING']._serialized_start=2476
+  _globals['_MONITORING']._serialized_end=2831
 # @@protoc_insertion_point(module_scope)

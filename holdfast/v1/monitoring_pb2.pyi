@@ -43,20 +43,32 @@ class GetActivityRequest(_message.Message):
     def __init__(self, after_us: _Optional[int] = ...) -> None: ...
 
 class GetActivityResponse(_message.Message):
-    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes", "limits")
+    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes", "limits", "readings")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SAMPLES_FIELD_NUMBER: _ClassVar[int]
     ELECTIONS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_US_FIELD_NUMBER: _ClassVar[int]
     OUTBOXES_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
+    READINGS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     samples: _containers.RepeatedCompositeFieldContainer[ActivitySample]
     elections: _containers.RepeatedCompositeFieldContainer[Election]
     certificate_expires_us: int
     outboxes: _containers.RepeatedCompositeFieldContainer[OutboxReport]
     limits: _containers.RepeatedCompositeFieldContainer[LimitUse]
-    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[LimitUse, _Mapping]]] = ...) -> None: ...
+    readings: _containers.RepeatedCompositeFieldContainer[Reading]
+    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[LimitUse, _Mapping]]] = ..., readings: _Optional[_Iterable[_Union[Reading, _Mapping]]] = ...) -> None: ...
+
+class Reading(_message.Message):
+    __slots__ = ("name", "subject", "value")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    subject: str
+    value: float
+    def __init__(self, name: _Optional[str] = ..., subject: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
 
 class LimitUse(_message.Message):
     __slots__ = ("name", "used", "maximum", "remedy")

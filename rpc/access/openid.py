@@ -70,7 +70,7 @@ class Issuer:
         self._stale_at = self._next_fetch_at = float("-inf")
         self._fetching: asyncio.Task[None] | None = None
         #: Why the last fetch failed; empty if it succeeded.
-        self._failure = ""
+        self.failure = ""
         #: The ids of keys that were still missing after a fetch that was made for them.
         self._absent: set[str] = set()
         self._warned_unverified = False
@@ -151,9 +151,9 @@ class Issuer:
         found = self._find(kid)
         if found is not None:
             return found
-        if self._fetching is not None or self._failure:
+        if self._fetching is not None or self.failure:
             raise UnavailableError(
-                f"the keys of {issuer} cannot be fetched: {self._failure or 'it answers slowly'}"
+                f"the keys of {issuer} cannot be fetched: {self.failure or 'it answers slowly'}"
             )
         if is_own_fetch:
             if len(self._absent) >= _MAX_ABSENT:
@@ -186,18 +186,18 @@ class Issuer:
             self._keys = await asyncio.to_thread(self._download)
         except Exception as error:  # noqa: BLE001  (whatever the issuer sent; logged, and told to callers)
             failure = plain(str(error) or repr(error))
-            if failure != self._failure:
+            if failure != self.failure:
                 logger.warning(
                     "the keys of %s cannot be fetched: %s; check auth.issuer and the network", issuer, failure
                 )
-            self._failure = failure
+            self.failure = failure
         else:
-            if self._failure:
+            if self.failure:
                 logger.info("the keys of %s can be fetched again", issuer)
-            self._failure, self._stale_at = "", self._clock.monotonic() + _KEEP_S
+            self.failure, self._stale_at = "", self._clock.monotonic() + _KEEP_S
         finally:
             self._fetching = None
-        pause = _PAUSE_AFTER_FAILURE_S if self._failure else _PAUSE_S
+        pause = _PAUSE_AFTER_FAILURE_S if self.failure else _PAUSE_S
         self._next_fetch_at = self._clock.monotonic() + pause
 
     def _download(self) -> PyJWKSet:

@@ -57,6 +57,11 @@ class PeerCertificate:
         self._ca: bytes | None = None
         self._until: datetime | None = None
 
+    @property
+    def until(self) -> datetime | None:
+        """Return the end of the trust that ``fault`` has found last."""
+        return self._until
+
     def fault(self, ca: bytes, now_us: int) -> str:
         """Say why the certificate no longer counts; return an empty string while it does.
 

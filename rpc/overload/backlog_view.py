@@ -5,9 +5,28 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from holdfast.cluster.delivery.log.backlog import Backlog, read_backlogs
+from holdfast.cluster.state import backlog_limits
+from holdfast.storage import topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import topics_pb2
+
+#: A survey reads at most this many partitions, because it holds up the broker.
+_MAX_PARTITIONS = 4_000
+
+
+def limiting_backlogs(reader: Reader, now_us: int) -> Iterator[tuple[str, topics_pb2.GroupBacklog]]:
+    """Yield the topic and the use of each backlog limit whose group has members."""
+    left = _MAX_PARTITIONS
+    for topic in topics.scan(reader):
+        if not topic.backlog:
+            continue
+        left -= topic.partitions * len(backlog_limits.from_stored(topic.backlog))
+        if left < 0:
+            return
+        for each in describe_backlogs(reader, topic, now_us):
+            if each.state == topics_pb2.BACKLOG_STATE_LIMITS:
+                yield topic.name, each
 
 
 def describe_backlogs(reader: Reader, topic: TopicRow, now_us: int) -> Iterator[topics_pb2.GroupBacklog]:

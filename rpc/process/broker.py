@@ -11,7 +11,7 @@ import logging
 import random
 import secrets
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from importlib.metadata import version
 from types import TracebackType
@@ -32,11 +32,12 @@ from holdfast.rpc.access.guard import Guard
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
+from holdfast.rpc.access.policy import ADMINISTER
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
 from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.caller import Port, at_port
+from holdfast.rpc.node.caller import CALLER, Port, at_port
 from holdfast.rpc.node.certificates import Certificates, broker_name
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.node.topology import Topology
@@ -53,6 +54,7 @@ from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.services.monitoring.activity import ActivityService
+from holdfast.rpc.services.monitoring.readings import Reading
 from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
 from holdfast.storage.identity import open_store
@@ -119,6 +121,8 @@ class Broker:
         self._state_log: StateLog | None = None
         self._telemetry: Telemetry | None = None
         self._open_calls: OpenCalls | None = None
+        self._issuer: Issuer | None = None
+        self._certified: CallerCertificates | None = None
         self._upkeep: asyncio.Task[None] | None = None
         self._watchdog: Watchdog | None = None
         self._stopped = False
@@ -391,6 +395,7 @@ class Broker:
 
         def log_and_emit(event: object) -> None:
             state_log.hear(event)
+            services[ActivityService].readings.hear(event)
             if events is not None:
                 events(event)
 
@@ -449,13 +454,22 @@ class Broker:
             )
         services.leader_jobs.start()
         own = self._certificates
-        services[ActivityService].start(None if own is None else lambda: own.expires_at)
+        services[ActivityService].start(
+            None if own is None else lambda: own.expires_at, partial(self._readings, services)
+        )
         rate = self.settings.maintenance.scrub_mib_per_s * MIB
         self._scrubbing = Scrubbing(store, bridge, self._clock, rate=rate, emit=events)
         self._scrubbing.start()
         await server.start()
         # This comes last, because programs expect the process's first line to say that it serves.
         state_log.start()
+
+    def _readings(self, services: NodeServices) -> Iterator[Reading]:
+        yield "sessions", "", services[SubscribeService].sessions / self.settings.delivery.max_sessions
+        yield "issuer_fails", "", bool(self._issuer and self._issuer.failure)
+        for identity, seconds in self._certified.in_use() if self._certified else ():
+            if identity == CALLER.get().identity or services.node.policy.may(ADMINISTER):
+                yield "client_certificate", identity, seconds
 
     def reload_certificates(self) -> None:
         """Read the TLS files now, and log the result. Any thread may call this."""
@@ -476,10 +490,10 @@ class Broker:
         guard = None
         if self._certificates is not None or services.node.policy.required:
             auth = settings.auth
-            issuer = Issuer(auth, self._clock) if auth.issuer else None
+            self._issuer = issuer = Issuer(auth, self._clock) if auth.issuer else None
             tokens = TokenBook(self.store, bridge, self._clock, auth.offline_ms / 1000, issuer)
             own = self._certificates
-            certified = None if own is None else CallerCertificates(own, self._clock)
+            self._certified = certified = None if own is None else CallerCertificates(own, self._clock)
             self._open_calls = OpenCalls(bridge, services.node.policy, tokens, certified)
             self._open_calls.start()
             identifier = Identifier(settings.tls, lambda: topology.node_ids, tokens, certified)

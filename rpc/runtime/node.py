@@ -98,6 +98,8 @@ class Node:
         self.started = clock.monotonic()
         self.events = events
         self.logged_events = logged = logged_events or events
+        #: Counts a refused publish by its error's reason. Only a real broker replaces it.
+        self.count_refusal: Callable[[str], None] = lambda _: None
         self.limits = limits = settings.limits
         #: The limits of the copies that routes make.
         self.copy_limits = BatchLimits(

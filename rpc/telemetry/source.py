@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -13,7 +13,6 @@ from pathlib import Path
 from holdfast.cluster.archive.status import describe_topic
 from holdfast.cluster.delivery.group.replay_report import describe_replay
 from holdfast.cluster.results import EngineStatus, Role
-from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.replay_view import scan_replays
 from holdfast.cluster.state.route_view import describe_routes, scan_routes
 from holdfast.cluster.state.totals import read_totals
@@ -21,7 +20,7 @@ from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.overload.backlog_view import describe_backlogs
+from holdfast.rpc.overload.backlog_view import limiting_backlogs
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.telemetry.gauges import (
     BacklogUse,
@@ -35,7 +34,7 @@ from holdfast.rpc.telemetry.gauges import (
 from holdfast.storage import archive, delayed, erasures, lineage, marks, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
-from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2, topics_pb2
+from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
 
 #: Topics that are shown, and partitions read for them: more would make a scrape long for everybody.
 MAX_TOPICS = 1_000
@@ -296,20 +295,6 @@ def _read_sizes(reader: Reader, stamp_us: Callable[[], int] = _wall_us) -> Topic
     return TopicsMoment(
         tuple(TopicSize(row.name, known[row.id] - archive.totals(reader, row.id).size) for row in shown),
         len(rows) - len(shown),
-        tuple(_backlogs(reader, now_us)),
+        tuple(BacklogUse(topic, it.group, it.used) for topic, it in limiting_backlogs(reader, now_us)),
         tuple(filter(None, (describe_topic(reader, row, now_us) for row in rows))),
     )
-
-
-def _backlogs(reader: Reader, now_us: int) -> Iterator[BacklogUse]:
-    """Yield what is used of the topics' backlog limits, by groups that have members."""
-    left = MAX_PARTITIONS
-    for topic in topics.scan(reader):
-        if not topic.backlog:
-            continue
-        left -= topic.partitions * len(backlog_limits.from_stored(topic.backlog))
-        if left < 0:
-            return
-        for each in describe_backlogs(reader, topic, now_us):
-            if each.state == topics_pb2.BACKLOG_STATE_LIMITS:
-                yield BacklogUse(topic.name, each.group, each.used)

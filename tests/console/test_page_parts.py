@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from holdfast import Activity, ActivitySample, GroupSummary, Summary, TokenInfo, TopicSummary
-from holdfast.operations import findings
+from holdfast.operations import disks, findings
 from holdfast.text.shell import command
 from holdfast.web.pages import flow_map, values
 from holdfast.web.pages.cluster import _parse
@@ -20,7 +20,14 @@ from holdfast.web.pages.forms import Fields
 from holdfast.web.pages.plots import plots_of
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
-INFO = SimpleNamespace(data_bytes=1_000, quota_bytes=10_000, accepting_writes=True, needs_vacuum=False)
+INFO = SimpleNamespace(
+    data_bytes=1_000,
+    quota_bytes=10_000,
+    accepting_writes=True,
+    needs_vacuum=False,
+    node_id="a",
+    role="leader",
+)
 HEALTH = SimpleNamespace(problem="", leader=INFO, brokers=[SimpleNamespace(node_id="a", info=INFO)])
 
 TEXT = st.sampled_from(["", "a", "\\", '":', "{[,]}", "\u00e4\n"])
@@ -36,9 +43,9 @@ def sample(seconds, data_bytes=0, latency=0.01):
 
 
 def test_the_time_until_full_follows_from_the_growth_and_needs_some_history():
-    assert findings.space_of(HEALTH, [sample(0), sample(10, 1_000)]).seconds_left is None
-    space = findings.space_of(HEALTH, [sample(0), sample(1_000, 1_000)])
-    [finding] = findings.of_cluster(HEALTH, Activity(), space, None, NOW)
+    assert disks.space_of(HEALTH, Activity((sample(0), sample(10, 1_000)))).seconds_left is None
+    space = disks.space_of(HEALTH, Activity((sample(0), sample(1_000, 1_000))))
+    [finding] = disks.of_space(HEALTH, Activity(), space)
     assert (space.seconds_left, finding.title) == (9_000, "A broker will be full in about 2 h")
 
 
@@ -53,7 +60,7 @@ def test_the_next_expiry_is_the_first_certificate_or_valid_token():
     activity = Activity(certificates=(("a", NOW + timedelta(days=90)),))
     assert findings.next_expiry(activity, tokens[:1], NOW).what == "certificate of a"
     expiry = findings.next_expiry(activity, tokens, NOW)
-    [finding] = findings.of_cluster(HEALTH, activity, findings.space_of(HEALTH, []), expiry, NOW)
+    [finding] = findings.of_cluster(HEALTH, activity, expiry, NOW)
     assert finding.title == "The token of ada expires in 3 days"
 
 

@@ -122,6 +122,8 @@ def test_the_status_says_what_to_do_when_empty_brokers_wait_for_a_survivor(answe
         answer.role, answer.leader_id = FOLLOWER, ""
         if node != "n1":
             answer.joining, answer.history = True, b""
+    assert "recover" not in health_at("n1").problem, "during a founding, nothing is committed yet"
+    answers["n1"].commit_index = 7
     with pytest.raises(NoLeaderError, match=r"only copy of the records is on n1.*holdfast recover"):
         check_health(health_at("n1"))
 
@@ -131,7 +133,7 @@ def test_the_status_advises_the_volume_and_then_a_recovery_if_one_of_two_voters_
     answers["n1"] = status("n1", FOLLOWER, b"h", 3, "n1", "n2", "n3")
     answers["n2"] = status("n2", FOLLOWER, b"", 0, *members)
     answers["n3"] = status("n3", FOLLOWER, b"h", 3, "n1", "n2", "n3")
-    answers["n1"].members[2].learner = True
+    answers["n1"].members[2].learner, answers["n1"].commit_index = True, 7
     for node, answer in answers.items():
         answer.leader_id, answer.joining = "", node != "n1"
     with pytest.raises(NoLeaderError, match=r"mount the volume of n2.*recover` on n1.*keeps all records"):

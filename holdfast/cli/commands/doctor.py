@@ -29,6 +29,7 @@ def doctor(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 5.0, as_
     if as_json:
         rows = [
             {
+                "kind": it.kind,
                 "level": _LABELS[it.level],
                 "title": it.title,
                 "advice": it.advice,

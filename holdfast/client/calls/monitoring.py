@@ -131,6 +131,7 @@ class MonitoringCalls(Calls):
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
         Args:
+            topic: with an empty name, the call only says that a relay reads the table.
             age: how long the topic's oldest unpublished row has waited.
 
         Raises:

@@ -75,6 +75,16 @@ class Node:
         return [] if self.status is None else list(self.status.members)
 
     @property
+    def can_store(self) -> bool:
+        """Return False if the broker says that it is joining, or has no space."""
+        status = self.status
+        if status is None:
+            return True
+        return not status.joining and (
+            status.accepting_writes or not (status.leader_id and status.quota_bytes)
+        )
+
+    @property
     def role(self) -> str:
         """Return ``leader``, ``follower`` or ``candidate``, or why the broker is none of them.
 
@@ -143,7 +153,7 @@ class StatusView:
         if leader is None or not any(member.connected for member in leader.members):
             return None  # callers without credentials are not told who is connected
         voters = [member for member in leader.members if not member.learner]
-        idle = {node.node_id for node in self.nodes if node.foreign or (node.status and node.status.joining)}
+        idle = {node.node_id for node in self.nodes if node.foreign or not node.can_store}
         up = sum(member.connected and member.node_id not in idle for member in voters)
         return max(0, up - (len(voters) // 2 + 1))
 
@@ -229,7 +239,8 @@ def _why_no_leader(view: StatusView) -> str:
         newest = max(with_data, key=lambda status: status.configuration_index)
         voters = {member.node_id for member in newest.members if not member.learner}
         emptied = voters & {status.node_id for status in answers if status.joining and not status.history}
-        if emptied and len(emptied) * 2 >= len(voters):
+        # During a founding, the others are empty too, but nothing has been committed that they could lack.
+        if emptied and len(emptied) * 2 >= len(voters) and any(it.commit_index > 1 for it in with_data):
             return lost_majority_advice(emptied, voters)
     if any(status.waits_for_founding for status in answers):
         return (

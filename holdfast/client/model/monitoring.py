@@ -57,6 +57,8 @@ class Activity:
     limits: tuple[tuple[str, int, int, str], ...] = ()
     #: The table, the topic and the age in seconds of each oldest unpublished row that a relay has reported.
     unpublished: tuple[tuple[str, str, float], ...] = ()
+    #: The broker, the name, the subject and the value of each measurement that ``holdfast doctor`` judges.
+    readings: tuple[tuple[str, str, str, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,6 +167,9 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
         tuple((it.node_id, moment(it.certificate_expires_us)) for it in answers if it.certificate_expires_us),
         set_aside=tuple((*names, each.rows) for names, each in outboxes if each.rows),
         unpublished=tuple((*names, each.age_seconds) for names, each in outboxes if each.age_seconds),
+        readings=tuple(
+            (each.node_id, it.name, it.subject, it.value) for each in answers for it in each.readings
+        ),
         limits=tuple((it.name, it.used, it.maximum, it.remedy) for each in answers for it in each.limits),
     )
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime
+from functools import partial
 
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.totals import read_totals
@@ -14,12 +15,13 @@ from holdfast.common.missed import recent_loss_in_words
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.access.rules import Free, on_topic
+from holdfast.rpc.access.rules import Free
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
-from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
+from holdfast.rpc.services.monitoring.outbox_reports import MAX_NAME, OutboxReports
+from holdfast.rpc.services.monitoring.readings import Reading, Readings
 from holdfast.rpc.services.monitoring.scans import Scanner, scan_groups, scan_route_targets, scan_topics
 from holdfast.v1 import monitoring_pb2 as pb
 
@@ -28,6 +30,10 @@ logger = logging.getLogger(__name__)
 SAMPLE_SECONDS = 10.0
 MAX_SAMPLES = 360
 MAX_ELECTIONS = 32
+
+
+def _to_report(request: pb.ReportOutboxRequest) -> list[Need]:
+    return [Need("publish", "topic", request.topic)] if request.topic else []
 
 
 class ActivityService(Service):
@@ -39,14 +45,24 @@ class ActivityService(Service):
         self._group_scan = Scanner(node, scan_groups)
         self._route_scan = Scanner(node, scan_route_targets)
         self.outboxes = OutboxReports(node.clock)
+        self.readings = Readings(node)
+        self._sources: tuple[Callable[[], Iterable[Reading]], ...] = ()
         self._commits = CommitTimes(node.clock)
         self._samples: deque[pb.ActivitySample] = deque(maxlen=MAX_SAMPLES)
         self._elections: deque[pb.Election] = deque(maxlen=MAX_ELECTIONS)
         self._certificate_expiry: Callable[[], datetime] | None = None
         self._sampling: asyncio.Task[None] | None = None
 
-    def start(self, certificate_expiry: Callable[[], datetime] | None) -> None:
-        """Begin to take samples and to note elections. Only real brokers call this."""
+    def start(
+        self, certificate_expiry: Callable[[], datetime] | None, more: Callable[[], Iterable[Reading]]
+    ) -> None:
+        """Begin to take samples and readings, and to note elections. Only real brokers call this.
+
+        Args:
+            more: yields the readings of the broker's other parts.
+        """
+        self._sources = self.readings.read, more
+        self._node.count_refusal = partial(self.readings.count, "refused_publishes")
         self._certificate_expiry = certificate_expiry
         self._bridge.on_propose = self._commits.watch
         self._bridge.listen(self._note_leader)
@@ -66,6 +82,7 @@ class ActivityService(Service):
             DamagedRowError: a row is damaged on this broker.
         """
         await self._refresh()
+        self.readings.look()
         sample = pb.ActivitySample(
             time_us=self._clock.wall_us(),
             appended_per_second=self._topic_scan.total_rate(),
@@ -85,6 +102,11 @@ class ActivityService(Service):
             limits = read_totals(reader) if self._bridge.progress.role is Role.LEADER else []
         return pb.GetActivityResponse(
             limits=limits,
+            readings=[
+                pb.Reading(name=name, subject=subject, value=value)
+                for read in self._sources
+                for name, subject, value in read()
+            ],
             node_id=self._node.topology.node_id,
             samples=[sample for sample in self._samples if sample.time_us > request.after_us],
             elections=self._elections,
@@ -92,10 +114,13 @@ class ActivityService(Service):
             certificate_expires_us=0 if expiry is None else int(expiry().timestamp() * 1_000_000),
         )
 
-    @call("Monitoring/ReportOutbox", on_topic("publish"))
+    @call("Monitoring/ReportOutbox", _to_report)
     async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
         """Note how many rows of a topic a relay has set aside, and the age of its oldest row."""
-        self.outboxes.add(request.table, request.topic, request.rows, request.age_seconds)
+        if request.topic:
+            self.outboxes.add(request.table, request.topic, request.rows, request.age_seconds)
+        elif self._policy.knows_caller or not self._policy.refuses:
+            self.readings.note("relay_missing", request.table[:MAX_NAME])
         return pb.ReportOutboxResponse()
 
     @call("Monitoring/GetSummary", Free.SERVICE)

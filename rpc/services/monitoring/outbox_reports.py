@@ -11,7 +11,7 @@ MAX_REPORTS = 1_000
 MAX_PER_TOPIC = 100
 #: A relay repeats its reports, so an older report belongs to a relay that has stopped or has nothing to say.
 KEEP_US = 300_000_000
-_MAX_NAME = 255
+MAX_NAME = 255
 _MAX_AGE = 1e11
 
 
@@ -24,8 +24,8 @@ class OutboxReports:
 
     def add(self, table: str, topic: str, rows: int, age: float) -> None:
         """Replace a report. A count of 0 is kept too, because it outdates the reports of other brokers."""
-        if max(len(table), len(topic)) > _MAX_NAME:
-            raise InvalidArgumentError(f"the name of a table or topic has at most {_MAX_NAME} characters")
+        if max(len(table), len(topic)) > MAX_NAME:
+            raise InvalidArgumentError(f"the name of a table or topic has at most {MAX_NAME} characters")
         if not 0 <= age < _MAX_AGE:
             raise InvalidArgumentError(f"the age of a row must be 0 to {_MAX_AGE:g} seconds, not {age}")
         if (table, topic) not in self._reports:

@@ -74,8 +74,11 @@ class PublishService(Service):
         try:
             return await self._publish(raw, context, seen)
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
+            self._node.count_refusal(
+                reason := error.reason if isinstance(error, HoldfastError) else "INTERNAL"
+            )
             if seen is not None:
-                seen.reason = error.reason if isinstance(error, HoldfastError) else "INTERNAL"
+                seen.reason = reason
             del raw  # `abort` explains why the request is freed first.
             await abort(context, error)
         finally:
@@ -176,6 +179,8 @@ class PublishService(Service):
                         continue
                     result = response.results.add(request_id=entry.request_id)
                     _fill(result, entry)
+                    if result.HasField("error"):
+                        self._node.count_refusal(result.error.reason)
                     if self._emit is not None:
                         self._emit(_handled_entry(entry, result))
                 if self._wants_reservations(incoming, stream):

@@ -1,0 +1,122 @@
+"""Judges what each broker has measured. The limits are those of the alerts in ``docs/telemetry``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from holdfast import Activity
+from holdfast.operations.findings import EXPIRY, FULL_SHARE, Finding
+from holdfast.text.rounding import duration
+from holdfast.text.shell import command
+
+
+class _Rule(NamedTuple):
+    """Says when a reading needs a person. The title may name the ``subject``, ``value`` and ``time``.
+
+    Attributes:
+        words: the command, in which a final ``{}`` stands for the subject.
+        merge: makes one value of those of all brokers.
+    """
+
+    applies: Callable[[float], bool]
+    title: str
+    advice: str
+    words: str = "cluster status"
+    merge: Callable[[list[float]], float] = max
+
+
+#: The name of a reading is also the kind of its finding. A reading without a subject is about its broker.
+RULES = {
+    "damaged_rows": _Rule(
+        bool,
+        "Broker {subject} has found damaged rows on its disk",
+        "Read its log. If the rows were repaired, restart it; if the damage recurs, replace its disk.",
+        "cluster digest",
+    ),
+    "open_files": _Rule(
+        lambda share: share > FULL_SHARE,
+        "Broker {subject} uses {value:.0%} of its limit of open files",
+        "Raise the limit, or find the program that opens too many clients.",
+    ),
+    "sessions": _Rule(
+        lambda share: share > FULL_SHARE,
+        "Broker {subject} uses {value:.0%} of its limit of subscriptions",
+        "Raise delivery.max_sessions, or run fewer workers with more concurrency.",
+    ),
+    "clock_jump": _Rule(
+        bool,
+        "The clock of broker {subject} has jumped by {time}",
+        "If the clock is wrong, correct it or stop the broker now, or retention may remove records early.",
+    ),
+    "clock_ahead": _Rule(
+        lambda seconds: seconds > 300,
+        "New records are stamped {time} ahead of the clock of broker {subject}",
+        "Correct the clocks of all brokers first.",
+        "cluster rewind-clock",
+    ),
+    "issuer_fails": _Rule(
+        bool,
+        "Broker {subject} cannot fetch the keys of the issuer of tokens",
+        "Check auth.issuer and the network. The broker's log has the cause.",
+    ),
+    "client_certificate": _Rule(
+        lambda left: left < EXPIRY.total_seconds(),
+        "The certificate of client {subject} expires in {time}",
+        "Renew it, and copy the new files to its programs.",
+        "security renew {}",
+        min,
+    ),
+    "backlog_full": _Rule(
+        lambda share: share >= 1,
+        "Publishes to {subject} are refused because a group is too far behind",
+        "Fix or add that group's workers, or raise the backlog limit.",
+        "topic describe {}",
+    ),
+    "refused_publishes": _Rule(
+        lambda count: count > 30,
+        "In five minutes, {value:,.0f} publishes were refused with {subject}",
+        "The publishers' errors say what to do. Check their quotas too.",
+        "quota list",
+        sum,
+    ),
+    "timers_overdue": _Rule(
+        lambda seconds: seconds > 60,
+        "Delayed or scheduled records of {subject} are {time} late",
+        "The leader's log has the cause. Free space, or let a group at its backlog limit catch up.",
+        "topic describe {}",
+    ),
+    "failed_attempts": _Rule(
+        lambda share: share > 0.2,
+        "In five minutes, {value:.0%} of the attempts in group {subject} failed",
+        "Check the handler and the services it calls.",
+        "group retries {}",
+    ),
+    "route_missed": _Rule(
+        bool,
+        "Route {subject} has missed records in the last day",
+        "Unless you moved the route, publish them again, and increase the retention of its sources.",
+        "route describe {}",
+    ),
+    "relay_missing": _Rule(
+        lambda seconds: seconds > 300,
+        "No relay has read outbox {subject!r} for {time}",
+        "Start the relay. If it runs, its log says why it cannot read the database.",
+        "",
+        min,
+    ),
+}
+
+
+def of_readings(activity: Activity, limit: int) -> Iterator[Finding]:
+    """Yield up to ``limit`` findings for each kind of reading."""
+    values: dict[str, dict[str, list[float]]] = {}
+    for node_id, name, subject, value in activity.readings:
+        values.setdefault(name, {}).setdefault(subject or node_id, []).append(value)
+    for kind, rule in RULES.items():
+        merged = {subject: rule.merge(each) for subject, each in sorted(values.get(kind, {}).items())}
+        for subject, value in [each for each in merged.items() if rule.applies(each[1])][:limit]:
+            words = rule.words.removesuffix("{}")
+            step = words and (command(words) if words == rule.words else command(words, subject))
+            title = rule.title.format(subject=subject, value=value, time=duration(abs(value)))
+            yield Finding(kind, "warn", title, rule.advice, command=step)

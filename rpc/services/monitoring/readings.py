@@ -1,0 +1,120 @@
+"""Measures what the alerts watch, so that ``holdfast doctor`` sees it also where telemetry is off."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from holdfast.cluster.delivery.events import RecordsCharged, RecordsDelivered
+from holdfast.cluster.results import Role
+from holdfast.cluster.state.route_view import progress_of, scan_routes
+from holdfast.cluster.timers.planner import earliest_timers
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.node import descriptors
+from holdfast.rpc.overload.backlog_view import limiting_backlogs
+from holdfast.rpc.runtime.node import Node
+from holdfast.storage import topics
+
+Reading = tuple[str, str, float]
+
+_DAY_S = 86_400
+#: Counts cover this many minutes, as the alerts' ranges do.
+_MINUTES = 5
+#: A share of fewer deliveries says little.
+_FEW_DELIVERIES = 20
+_JUMP_S = 0.5
+_JUMP_KEPT_S = 900
+_MAX_NOTES = 10_000
+
+
+class Readings:
+    """Keeps recent counts and observations in memory, and reads the rest when asked; event loop only."""
+
+    def __init__(self, node: Node) -> None:
+        self._node, self._clock = node, node.clock
+        self._minutes: dict[int, Counter[tuple[str, str]]] = {}
+        #: The value and the monotonic time of each observation, by its name and subject; the oldest first.
+        self._notes: dict[tuple[str, str], tuple[float, float]] = {}
+        self._missed: dict[str, int] | None = None
+        self._clock_offset: float | None = None
+
+    def hear(self, event: object) -> None:
+        """Count a group's deliveries and failed attempts."""
+        if isinstance(event, RecordsDelivered) and event.group:
+            self.count("delivered", event.group, event.records)
+        elif isinstance(event, RecordsCharged) and event.cause == "nack":
+            self.count("failed", event.group, event.records)
+
+    def count(self, name: str, subject: str, amount: int = 1) -> None:
+        """Add to a count of the last minutes."""
+        minute = int(self._clock.monotonic() // 60)
+        if minute not in self._minutes:
+            self._minutes = {at: it for at, it in self._minutes.items() if at >= minute - _MINUTES}
+            self._minutes[minute] = Counter()
+        self._minutes[minute][name, subject] += amount
+
+    def note(self, name: str, subject: str, value: float = 0.0) -> None:
+        """Replace an observation. At the limit, the oldest one is forgotten."""
+        self._notes.pop((name, subject), None)
+        self._notes[name, subject] = value, self._clock.monotonic()
+        if len(self._notes) > _MAX_NOTES:
+            del self._notes[next(iter(self._notes))]
+
+    def look(self) -> None:
+        """Note a jump of the wall clock, and routes that have missed records since the last look."""
+        before, offset = self._clock_offset, self._clock.wall_us() / 1e6 - self._clock.monotonic()
+        if before is not None and abs(offset - before) >= _JUMP_S:
+            self.note("clock_jump", "", offset - before)
+        with self._node.store.read() as reader:
+            missed = {it.name: progress_of(reader, it.name).counts.missed for it in scan_routes(reader)}
+        # A follower that catches up would take old losses for new ones.
+        if self._missed is not None and self._node.bridge.progress.role is Role.LEADER:
+            for name in [name for name, count in missed.items() if count > self._missed.get(name, 0)]:
+                self.note("route_missed", name, missed[name])
+        self._clock_offset, self._missed = offset, missed
+
+    def read(self) -> Iterator[Reading]:
+        """Yield the readings that the caller may see."""
+        node, may = self._node, self._node.policy.may
+        self.look()
+        yield "disk_free", "", node.store.usage().disk_free
+        yield "damaged_rows", "", node.engine.status().damaged_rows
+        yield "open_files", "", descriptors.in_use() / descriptors.limit()
+        yield "clock_ahead", "", (node.bridge.stamp_us() - self._clock.wall_us()) / 1e6
+        yield from self._of_counts()
+        yield from self._of_notes()
+        if node.bridge.progress.role is Role.LEADER:
+            yield from (each for each in self._of_topics() if may(Need(None, "topic", each[1])))
+
+    def _of_counts(self) -> Iterator[Reading]:
+        counts, first = Counter[tuple[str, str]](), self._clock.monotonic() // 60 - _MINUTES
+        for each in (each for minute, each in self._minutes.items() if minute >= first):
+            counts.update(each)
+        for (name, subject), count in counts.items():
+            if name == "refused_publishes":
+                yield name, subject, count
+            elif name == "failed" and self._node.policy.may(Need(None, "group", subject)):
+                yield "failed_attempts", subject, count / max(counts["delivered", subject], _FEW_DELIVERIES)
+
+    def _of_notes(self) -> Iterator[Reading]:
+        # These subjects belong to no single topic or group.
+        sees_all = self._node.policy.may(Need("consume", "topic", "*"))
+        for (name, subject), (value, at) in self._notes.items():
+            age = self._clock.monotonic() - at
+            if name == "clock_jump" and age < _JUMP_KEPT_S:
+                yield name, subject, value
+            elif sees_all and age < _DAY_S:
+                if name == "relay_missing":
+                    yield name, subject, age
+                elif name == "route_missed" and subject in (self._missed or ()):
+                    yield name, subject, value
+
+    def _of_topics(self) -> list[Reading]:
+        now_us = self._node.bridge.stamp_us()
+        with self._node.store.read() as reader:
+            found = [("backlog_full", topic, it.used) for topic, it in limiting_backlogs(reader, now_us)]
+            return found + [
+                ("timers_overdue", topic.name, (now_us - due_us) / 1e6)
+                for topic_id, due_us in earliest_timers(reader).items()
+                if due_us < now_us and (topic := topics.read(reader, topic_id)) is not None
+            ]

@@ -1,0 +1,84 @@
+"""The rows about certificates, tokens and grants."""
+
+from datetime import UTC, datetime, timedelta
+
+from holdfast.certificates.directory import CertificateDirectory
+from holdfast.cli.commands.security import _DIRECTORY
+from holdfast.rpc.access.openid import Issuer
+
+from .scene import row
+
+
+def files(folder):
+    return {"cert": str(folder / "tls.crt"), "key": str(folder / "tls.key"), "ca": str(folder / "ca.crt")}
+
+
+async def secure(scene, broker_days=365, **auth):
+    """Found a cluster with certificates, in the folder that `holdfast security` uses by default."""
+    await scene.run("holdfast security init --node other=127.0.0.1 --admin root")
+    directory = CertificateDirectory(scene.folder / _DIRECTORY)
+    broker = directory.issue_broker("n1", ["127.0.0.1"], days=broker_days)
+    scene.security = files(directory.issue_client("admin").folder)
+    await scene.begin(tls=files(broker.folder), auth={"required": True, "admins": "admin", **auth})
+    return directory
+
+
+@row("expiry")
+async def a_brokers_certificate(scene):
+    await secure(scene, broker_days=3)
+    assert "certificate of n1" in (yield).title
+
+
+@row("expiry")
+async def a_token(scene):
+    await secure(scene)
+    await scene.bus.create_token("shop", expires=timedelta(days=3))
+    finding = yield
+    await scene.run(finding.advice.split("`")[1] + " --yes")
+
+
+@row("expiry", status=1)
+async def the_callers_outdated_authority(scene):
+    authority = (await secure(scene)).authority()
+    own = scene.folder / "old-ca.crt"
+    own.write_bytes(authority.renewed(ends=datetime.now(UTC) + timedelta(days=3)).cert)
+    scene.bus = await scene.connect(ca=own)
+    assert str(own) in (yield).title
+    own.write_bytes(authority.cert)
+
+
+@row("unseen")
+async def a_caller_with_few_rights(scene):
+    directory = await secure(scene)
+    await scene.bus.allow("monitor", "publish", "orders")
+    scene.bus = await scene.connect(**files(directory.issue_client("monitor").folder))
+    yield
+
+
+@row("client_certificate")
+async def the_certificate_of_a_worker(scene):
+    directory = await secure(scene)
+    worker = await scene.connect(**files(directory.issue_client("shop", days=3).folder))
+    await worker.topics()
+    await scene.bus.allow("other", "consume", "*")
+    stranger = directory.issue_client("other")
+    seen = (await (await scene.connect(**files(stranger.folder))).activity()).readings
+    assert [subject for _, name, subject, _ in seen if name == "client_certificate"] == ["other"]
+    await worker.close()
+    assert "shop" in (yield).title
+    await (await scene.connect(**files(directory.path / "clients" / "shop"))).topics()
+    scene.skip(300)
+
+
+@row("issuer_fails")
+async def an_issuer_that_does_not_answer(scene):
+    def fail(_):
+        raise OSError("connection refused")
+
+    scene.patch.setattr(Issuer, "_download", fail)
+    await secure(scene, issuer="https://issuer.invalid", audience="holdfast")
+    issuer = scene.brokers["n1"]._issuer
+    await issuer._refresh()
+    yield
+    scene.patch.setattr(Issuer, "_download", lambda _: None)
+    await issuer._refresh()

@@ -1,0 +1,350 @@
+"""The rows about brokers, their disks and their sites."""
+
+import shutil
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial
+
+from holdfast import GroupDefinition
+from holdfast.cluster.raft.membership import sites
+from holdfast.cluster.raft.repair import Repair
+from holdfast.cluster.results import QueueTimes
+from holdfast.cluster.state import totals
+from holdfast.cluster.state.limits import limits_of
+from holdfast.operations import findings
+from holdfast.rpc.node import descriptors
+from holdfast.rpc.peer.tcp import TcpTransport
+from holdfast.rpc.services.monitoring.activity import ActivityService
+from holdfast.rpc.services.monitoring.commit_times import CommitTimes
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Table
+from tests.support.waiting import eventually
+
+from .scene import free_addresses, row
+
+MIB, GIB = 1 << 20, 1 << 30
+
+
+def forget_elections(scene):
+    """End the hour in which elections count. Only the client's time passes, so no new election begins."""
+    now = scene.clock.now
+    scene.patch.setattr(scene.clock, "now", lambda: now() + timedelta(hours=1))
+
+
+@row("no_cluster", "NoLeader", status=1)
+async def a_lost_majority(scene):
+    await scene.begin(3)
+    for node_id in ("n2", "n3"):
+        await scene.stop(node_id)
+    finding = yield
+    assert "recover" not in finding.advice
+    for node_id in ("n2", "n3"):
+        await scene.start(node_id)
+
+
+@row("unchecked")
+async def a_check_that_fails(scene):
+    await scene.begin()
+
+    def fail(*_):
+        raise RuntimeError
+
+    scene.patch.setattr(scene.brokers["n1"]._services[ActivityService], "_add_topics", fail)
+    yield
+    scene.patch.undo()
+
+
+@row("broker_down", "BrokerDown")
+async def a_stopped_broker(scene):
+    await scene.begin(3)
+    await scene.stop(node_id := await scene.follower())
+    assert node_id in (yield).title
+    await scene.start(node_id)
+
+
+@row("cut_off", "BrokerCutOff")
+async def a_broker_that_only_clients_reach(scene):
+    await scene.begin(3)
+    node_id = await scene.follower()
+    own = scene.settings[node_id]["peer_listen"]
+    scene.patch.setattr(TcpTransport, "set_peers", lambda *_: None)
+    # It neither dials the others, nor listens where they dial.
+    members = scene.settings[node_id]["members"]
+    alone = {name: each | {"peer": free_addresses()["peer"]} for name, each in members.items()}
+    await scene.start(node_id, members=alone, peer_listen=alone[node_id]["peer"])
+    assert node_id in (yield).title
+    scene.patch.undo()
+    await scene.start(node_id, members=members, peer_listen=own)
+
+
+@row("joining")
+async def a_broker_that_has_lost_its_disk(scene):
+    await scene.begin(3)
+    leader = (await scene.bus.status()).leader_id
+    await scene.stop(node_id := await scene.follower())
+    shutil.rmtree(scene.folder / node_id)
+    hold_back(scene, leader, node_id)
+    await scene.start(node_id)
+
+    async def let_it_catch_up(line):
+        scene.patch.undo()
+        return line
+
+    yield let_it_catch_up
+
+
+def hold_back(scene, leader, node_id):
+    """Keep the leader's entries from a broker, while its heartbeats pass."""
+    transport = scene.brokers[leader]._transport
+    send = transport.send_append
+    scene.patch.setattr(
+        transport, "send_append", lambda to, frame, rows: (to == node_id and rows) or send(to, frame, rows)
+    )
+
+
+@row("follower_behind", "FollowerBehind")
+async def a_follower_that_lags(scene):
+    bus = await scene.begin(3)
+    scene.patch.setattr(findings, "_BEHIND_ENTRIES", 5)
+    node_id = await scene.follower()
+    leader = scene.brokers[(await bus.status()).leader_id]
+    send = leader._transport.send_append
+    # Clients still reach the follower, and its link stays open.
+    scene.patch.setattr(leader._transport, "send_append", lambda to, *rest: to == node_id or send(to, *rest))
+    for _ in range(10):
+        await bus.publish("orders", b"1")
+    assert node_id in (yield).title
+    scene.patch.undo()
+
+
+@row("two_voters")
+async def a_removed_broker(scene):
+    bus = await scene.begin(3)
+    await scene.stop(node_id := await scene.follower())
+    await bus.remove_broker(node_id)
+    yield
+    await scene.add("n4")
+
+
+@row("elections", "LeaderChanges")
+async def a_leader_that_keeps_changing(scene):
+    bus = await scene.begin(3)
+    for _ in range(3):
+        await bus.transfer_leadership()
+    yield
+    forget_elections(scene)
+
+
+@row("slow_leader")
+async def a_leader_with_a_slow_disk(scene):
+    bus = await scene.begin(3)
+    slow = (await bus.status()).leader_id
+    slow_clock = scene.brokers[slow].engine._requests.queue_clock
+    scene.patch.setattr(
+        type(slow_clock), "read", lambda it: QueueTimes(usual_flush_s=0.25 if it is slow_clock else 0.002)
+    )
+    yield
+    assert (await bus.status()).leader_id != slow
+
+
+async def sample(scene, seconds=10):
+    """Let time pass, and take a sample at each broker."""
+    scene.skip(seconds)
+    for broker in scene.brokers.values():
+        await broker._services[ActivityService].sample()
+
+
+@row("slow_commits", "PublishSlow")
+async def commits_that_take_a_second(scene):
+    await scene.begin()
+    scene.patch.setattr(CommitTimes, "take", lambda _: (0.8, 1.0))
+    for _ in range(3):
+        await sample(scene)
+    yield
+    scene.patch.undo()
+    scene.skip(300)
+
+
+@row("cluster_full", "StorageFull")
+async def a_full_quota(scene):
+    await scene.begin(quota_bytes=GIB)
+    scene.set_usage("n1", used=GIB - MIB)
+    yield
+    await scene.start("n1", quota_bytes=2 * GIB)
+
+
+@row("quota_low", "StorageNearlyFull")
+async def a_follower_at_its_quota(scene):
+    bus = await scene.begin(3, quota_bytes=GIB)
+    scene.set_usage(node_id := await scene.follower(), used=GIB - MIB)
+    await eventually(bus.cluster_health, lambda it: it.may_fail == 0)
+    finding = yield
+    assert (node_id in finding.title, "no spare" in finding.advice) == (True, True)
+    await scene.start(node_id, quota_bytes=2 * GIB)
+
+
+@row("filling")
+async def data_that_grows_fast(scene):
+    await scene.begin(quota_bytes=GIB)
+    await sample(scene)
+    scene.set_usage("n1", used=GIB // 2)
+    await sample(scene, 600)
+    yield
+    await scene.start("n1", quota_bytes=1000 * GIB)
+
+
+@row("limit", "LimitNearlyReached")
+async def many_topics(scene):
+    bus = await scene.begin()
+    lower_limit(scene, max_topics=3)
+    for name in ("a", "b"):
+        await bus.create_topic(name)
+    assert (yield).advice == "Delete unused topics."
+    await scene.run("holdfast topic delete a --yes")
+
+
+@row("limit", "DelayedNearlyFull")
+async def many_delayed_records(scene):
+    bus = await scene.begin()
+    lower_limit(scene, max_delayed=1)
+    await bus.publish_later("orders", b"1", delay=86_400, name="reminder")
+    assert (yield).advice == "Cancel delayed records."
+    await scene.run("holdfast delayed cancel orders reminder --yes")
+
+
+def lower_limit(scene, **limits):
+    scene.patch.setattr(totals, "limits_of", lambda level: replace(limits_of(level), **limits))
+
+
+@row("vacuum")
+async def erased_bytes_in_the_files(scene):
+    bus = await scene.begin()
+    await bus.publish("orders", b"secret", key="ada")
+    await bus.erase("orders", "ada")
+
+    async def stop_the_broker(line):
+        await scene.stop("n1")
+        return line.replace("DIR", str(scene.folder / "n1"))
+
+    yield stop_the_broker
+    await scene.start("n1")
+
+
+async def two_sites(scene):
+    bus = await scene.begin(site="east")
+    await scene.add("n2", site="west")
+    await scene.doctor(lambda found: not found)
+    return bus
+
+
+@row("standby_behind", "StandbyBehind")
+async def a_stopped_standby(scene):
+    bus = await two_sites(scene)
+    await scene.stop("n2")
+    await bus.publish("orders", b"1")
+    scene.skip(40)
+    yield
+    await scene.start("n2")
+
+
+@row("switching")
+async def a_standby_that_fails_during_a_switch(scene):
+    await two_sites(scene)
+    await scene.stop("n2")
+    broker = scene.brokers["n1"]
+    change = partial(sites.switched, site="west", allow_fewer=False)
+    await broker.bridge.ask(partial(broker.engine.reconfigure, change), 30)
+    yield
+    await scene.start("n2")
+
+
+@row("site_ignored")
+async def a_changed_site(scene):
+    await two_sites(scene)
+    await scene.start("n2", site="east")
+    yield
+    await scene.start("n2", site="west")
+
+
+@row("unfenced")
+async def a_site_that_stays_lost(scene):
+    await two_sites(scene)
+    await scene.bus.close()
+    for node_id in ("n1", "n2"):
+        await scene.stop(node_id)
+    await scene.run(f"holdfast recover {scene.folder / 'n2'} --promote --yes")
+    await scene.start("n2")
+    await scene.brokers["n2"].wait_ready(60)
+    scene.bus = await scene.connect()
+    early = await scene.doctor(lambda found: "unfenced" in found)
+    assert early["unfenced"].command == "holdfast cluster status"
+    scene.skip(600)
+    assert (yield).command == "holdfast cluster remove n1"
+
+
+@row("disk_low", "StorageNearlyFull")
+async def another_file_fills_a_followers_volume(scene):
+    bus = await scene.begin(3)
+    scene.set_usage(node_id := await scene.follower(), disk_free=MIB, reusable=0)
+    await eventually(bus.cluster_health, lambda it: it.may_fail == 0)
+    finding = yield
+    assert (node_id in finding.title, "quota" in finding.advice) == (True, False)
+    scene.patch.undo()
+
+
+@row("disk_low")
+async def a_single_broker_is_warned_before_its_volume_is_full(scene):
+    await scene.begin()
+    scene.set_usage("n1", disk_free=GIB)
+    yield
+    scene.patch.undo()
+
+
+@row("damaged_rows", "DamagedRows")
+async def a_row_that_fails_its_check(scene):
+    await scene.begin()
+    scene.patch.setattr(Repair, "_reads", lambda *_: False)
+    scene.brokers["n1"].engine.repair(DamagedRowError(Table.TOPICS, b"unused", "its checksum is wrong"))
+    yield
+    await scene.start("n1")
+
+
+@row("open_files", "OpenFiles")
+async def a_low_limit_of_open_files(scene):
+    await scene.begin()
+    scene.patch.setattr(descriptors, "limit", descriptors.in_use)
+    yield
+    scene.patch.undo()
+
+
+@row("sessions")
+async def many_subscriptions(scene):
+    bus = await scene.begin(delivery={"max_sessions": 1})
+    await bus.create_group("billing", GroupDefinition(topics=["orders"]))
+    async with bus.join("billing"):
+        yield
+    await scene.start("n1", delivery={"max_sessions": 100})
+
+
+@row("clock_jump", "ClockJumped")
+async def a_clock_that_is_set(scene):
+    await (await scene.begin()).activity()
+    scene.clock.wrong = 20
+    yield
+    await scene.bus.activity()
+    scene.skip(900)
+
+
+@row("clock_ahead", "LogClockAhead")
+async def a_clock_that_was_ahead(scene):
+    scene.clock.wrong = 86_400
+    await scene.begin()
+    scene.clock.wrong = 0
+    await scene.start("n1")
+
+    async def use_the_right_time(line):
+        scene.clock.wrong = -scene.clock.skipped
+        await scene.start("n1")
+        return line
+
+    yield use_the_right_time

@@ -1,0 +1,285 @@
+"""The rows about groups, routes, named replays and outboxes."""
+
+import asyncio
+from dataclasses import replace
+
+import grpc
+import pytest
+
+from holdfast import BacklogLimit, GroupDefinition, Nack, Retry
+from tests.support.brokers import Client
+from tests.support.waiting import eventually
+
+from .scene import row
+
+DAY = 86_400
+
+
+async def group(scene, records=1, **options):
+    """Found a cluster with the group `billing`, and publish records with different keys."""
+    bus = await scene.begin()
+    await bus.create_topic("dead")
+    await bus.create_group("billing", GroupDefinition(topics=["orders"], **options))
+    await bus.publish_many("orders", [b"no json"] * records, [str(key) for key in range(records)])
+    return bus
+
+
+async def fail(bus):
+    records = await bus.receive("billing", max_records=100, wait=30)
+    await bus.settle(nacks=[Nack(each.token, error="ConnectionError") for each in records])
+
+
+async def handle(bus):
+    """Acknowledge all records, as a worker does after its repair."""
+    while any(each.records for each in await bus.lag("billing", linearizable=True)):
+        if records := await bus.receive("billing", max_records=100, wait=0.1):
+            await bus.settle(acks=[each.token for each in records])
+
+
+@row("group_behind", "GroupLate", "GroupWithoutMembers", "GroupStandsStill")
+async def a_group_without_workers(scene):
+    bus = await group(scene)
+    scene.skip(300)
+    assert "no members" in (yield).advice
+    await handle(bus)
+
+
+@row("stuck")
+async def a_parked_record(scene):
+    bus = await group(scene)
+    async with bus.join("billing") as member:
+        await (await anext(aiter(member))).reject("no such customer")
+    yield
+    await scene.run("holdfast group restore billing orders[0]@0")
+    await handle(bus)
+
+
+@row("outage")
+async def a_handler_that_always_fails(scene):
+    bus = await group(scene, 12, ordering="key", retry=Retry(initial=20, maximum=20))
+    await fail(bus)
+    assert "ConnectionError" in (yield).title
+    scene.skip(60)
+    await handle(bus)
+    scene.skip(360)
+
+
+@row("near_pause")
+async def records_that_wait_for_retries(scene):
+    retry = Retry(initial=20, maximum=20)
+    bus = await group(scene, 3, ordering="key", retry=retry, max_retrying=4)
+    await fail(bus)
+    yield
+    scene.skip(60)
+    await handle(bus)
+
+
+@row("dead_letters", "DeadLetters", "DeadLettersWait")
+async def a_dead_letter(scene):
+    bus = await group(scene, retry=Retry(attempts=1), dead_letter="dead")
+    await fail(bus)
+    yield
+    await scene.run("holdfast dead-letter redrive dead --yes")
+    await handle(bus)
+
+
+@row("group_missed", "RecordsLostToRetention")
+async def a_retention_that_is_too_short(scene):
+    bus = await group(scene)
+    await bus.change_topic("orders", retention_ms=1)
+    yield
+    await bus.change_topic("orders", retention_ms=0)
+    scene.skip(DAY)
+
+
+@row("filter_fails", "FilterFails")
+async def a_filter_that_cannot_read_the_value(scene):
+    bus = await group(scene, where="json.total > 1")
+    await bus.receive("billing", wait=0.1)
+    yield
+    await scene.run("holdfast group update billing --where 'key == \"1\"'")
+    scene.skip(3600)
+
+
+async def route(scene, **options):
+    bus = await scene.begin()
+    await bus.create_topic("copies")
+    await bus.set_route("copy", "orders", to="copies", **options)
+    return bus
+
+
+async def blocked_route(scene):
+    """Let a route wait, because a group is at its backlog limit in the target."""
+    bus = await route(scene)
+    await bus.change_topic("copies", backlog=[BacklogLimit("billing", max_records=1)])
+    await bus.create_group("billing", GroupDefinition(topics=["copies"]))
+    await bus.publish("copies", b"1")
+    scene.member = await scene.enter_async_context(bus.join("billing"))
+    await anext(aiter(scene.member))
+
+    async def publish():
+        await bus.publish("orders", b"2")
+        return (await bus.route("copy")).state
+
+    await eventually(publish, "waiting".__eq__, interval=0.1)
+    return bus
+
+
+async def unblock(scene):
+    await scene.bus.change_topic("copies", backlog=[])
+    await scene.member.close()
+    await scene.bus.wait_for_route("copy")
+    await handle(scene.bus)
+
+
+@row("route_waits", "RouteWaits")
+async def a_route_with_a_full_target(scene):
+    await blocked_route(scene)
+    yield
+    await unblock(scene)
+
+
+@row("route_fails", "RouteErrors")
+async def a_route_that_cannot_read_the_value(scene):
+    bus = await route(scene, where="json.total > 1")
+    await bus.publish("orders", b"no json")
+    yield
+    await bus.set_route("copy", "orders", to="copies")
+
+
+@row("both_ends")
+async def a_group_that_gets_each_record_twice(scene):
+    bus = await route(scene)
+    await bus.create_group("billing", GroupDefinition(topics=["orders", "copies"]))
+    yield
+    await bus.put_group("billing", GroupDefinition(topics=["copies"]))
+
+
+async def replay(scene):
+    bus = await group(scene)
+    await handle(bus)
+    await bus.start_replay("fix", "billing", start="earliest")
+    return bus
+
+
+@row("replay_waits", "ReplayWaits")
+async def a_replay_without_workers(scene):
+    await replay(scene)
+    scene.skip(300)
+    yield
+    await scene.run("holdfast group replay cancel fix --yes")
+
+
+@row("replay_missed", "ReplayMissed")
+async def a_replay_that_retention_overtakes(scene):
+    bus = await replay(scene)
+    await bus.change_topic("orders", retention_ms=1)
+    yield
+    await bus.change_topic("orders", retention_ms=0)
+    await scene.run("holdfast group replay cancel fix --yes")
+
+
+# The tests in tests/outbox show that a relay makes these reports.
+@row("outbox_late", "OutboxLate")
+async def an_outbox_with_an_old_row(scene):
+    bus = await scene.begin()
+    await bus.report_outbox("outbox", "orders", 0, age=400)
+    yield
+    await bus.report_outbox("outbox", "orders", 0)
+
+
+@row("outbox_set_aside")
+async def an_outbox_with_a_refused_row(scene):
+    bus = await scene.begin()
+    await bus.report_outbox("outbox", "orders", 1)
+    yield
+    await bus.report_outbox("outbox", "orders", 0)
+
+
+@row("relay_missing", "RelayMissing")
+async def a_relay_that_has_stopped(scene):
+    bus = await scene.begin()
+    await bus.report_outbox("outbox", "", 0)
+    scene.skip(400)
+    yield
+    await bus.report_outbox("outbox", "", 0)
+
+
+@row("backlog_full", "BacklogFull")
+async def a_group_at_its_backlog_limit(scene):
+    await blocked_route(scene)
+    assert "copies" in (yield).title
+    await unblock(scene)
+
+
+@row("timers_overdue", "TimersOverdue")
+async def a_delayed_record_for_a_full_topic(scene):
+    bus = await blocked_route(scene)
+    await bus.publish_later("copies", b"3", delay=1)
+    yield
+    await unblock(scene)
+
+
+@row("refused_publishes", "PublishRefused")
+async def a_publisher_with_a_misspelt_topic(scene):
+    bus = await scene.begin()
+    raw = Client(scene.endpoints[0])
+    scene.push_async_callback(raw.close)
+    for _ in range(31):
+        with pytest.raises(grpc.aio.AioRpcError):
+            await raw.publish(b"1", "misspelt")
+    assert "UNKNOWN_TOPIC" in (yield).title
+    await bus.create_topic("misspelt")
+    scene.skip(360)
+
+
+@row("failed_attempts", "RetryStorm")
+async def a_third_of_the_attempts_fail(scene):
+    bus = await group(scene, 30, ordering="none")
+    records = await bus.receive("billing", max_records=30, wait=30)
+    await bus.settle(acks=[it.token for it in records[10:]], nacks=[Nack(it.token) for it in records[:10]])
+    scene.skip(5)
+    await handle(bus)
+    yield
+    scene.skip(360)
+
+
+@row("route_missed", "RouteMissed")
+async def a_route_that_retention_overtakes(scene):
+    bus = await blocked_route(scene)
+    await bus.activity()
+    await bus.change_topic("orders", retention_ms=1)
+    await eventually(lambda: bus.topic("orders"), lambda it: it.partition_info[0].start_offset)
+    await unblock(scene)
+    yield
+    await bus.change_topic("orders", retention_ms=0)
+    scene.skip(DAY)
+
+
+@row("dropped_topics")
+async def a_group_that_has_lost_a_topic_of_its_handler(scene):
+    bus = await scene.begin()
+    await bus.create_topic("refunds")
+
+    async def start_worker():
+        worker = await scene.connect()
+
+        @worker.subscriber(["orders", "refunds"], group="billing")
+        async def bill(order: bytes) -> None:
+            """Do nothing."""
+
+        running = asyncio.create_task(worker.run(signals=False))
+
+        async def stop():
+            worker.stop()
+            await running
+
+        scene.push_async_callback(stop)
+        await eventually(lambda: worker.ready)
+        return stop
+
+    stop = await start_worker()
+    await bus.put_group("billing", replace((await bus.group("billing")).definition, topics=["orders"]))
+    yield
+    await stop()
+    await start_worker()

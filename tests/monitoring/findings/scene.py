@@ -1,0 +1,156 @@
+"""Runs real brokers in the test's process, on a clock that can skip, for the rows of the table."""
+
+import asyncio
+import shlex
+import time
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+import holdfast
+from holdfast.chaos.ports import free_ports
+from holdfast.cli.run import run
+from holdfast.client.model.clock import Clock
+from holdfast.operations.checkup import check_up
+from holdfast.rpc.process.broker import Broker
+from holdfast.rpc.services.monitoring.commit_times import CommitTimes
+from holdfast.rpc.settings import make
+from tests.support.brokers import until_all_vote
+from tests.support.clocks import SkippingClock
+from tests.support.waiting import eventually
+
+ROWS = []
+#: A finding has to begin or end within this many real seconds.
+_PATIENCE = 45
+
+
+class Row(NamedTuple):
+    play: object
+    kind: str
+    alerts: tuple[str, ...]
+    status: int
+
+
+def row(kind, *alerts, status=0):
+    """Declare a row: an async generator that causes a finding, yields once, and then follows the advice.
+
+    Args:
+        kind: of the finding, which the ``yield`` returns after its printed command has run.
+        alerts: those that the same cause raises, without the prefix "Holdfast".
+        status: the exit status of the printed command.
+    """
+    return lambda play: ROWS.append(Row(play, kind, alerts, status))
+
+
+class _BrokerClock(SkippingClock, Clock):
+    """Serves brokers and the client. ``wrong`` is the number of seconds by which its wall time is ahead."""
+
+    wrong = 0.0
+
+    def wall_us(self):
+        return super().wall_us() + int(self.wrong * 1e6)
+
+    def now(self):
+        return datetime.fromtimestamp(self.wall_us() / 1e6, UTC)
+
+
+class Scene(AsyncExitStack):
+    """Holds the brokers and the operator's client ``bus``."""
+
+    def __init__(self, folder, monkeypatch):
+        super().__init__()
+        self.folder, self.patch, self.clock = folder, monkeypatch, _BrokerClock()
+        self.brokers, self.settings, self.security, self.endpoints = {}, {}, {}, []
+        self.push_async_callback(self._stop_all)
+        lasting = self.enter_context(monkeypatch.context())
+        lasting.chdir(folder)
+        # A commit during which the clock skips would count as slow.
+        lasting.setattr(CommitTimes, "take", lambda _: None)
+
+    async def begin(self, size=1, **settings):
+        """Found a cluster with the topic `orders`, and return the client."""
+        members = {f"n{at + 1}": free_addresses() for at in range(size)}
+        for node_id, own in members.items():
+            await self.start(node_id, **_listening(own), members=members, **settings)
+        for broker in self.brokers.values():
+            await broker.wait_ready(60)
+        await until_all_vote(list(self.brokers.values()))
+        above = 3 if self.security else 0
+        self.endpoints = [f"127.0.0.1:{int(it['client'].split(':')[1]) + above}" for it in members.values()]
+        self.bus = await self.connect()
+        await self.bus.create_topic("orders", partitions=1)
+        return self.bus
+
+    async def connect(self, **options):
+        bus = holdfast.connect(self.endpoints, **self.security | options)
+        bus.clock = self.clock
+        return await self.enter_async_context(bus)
+
+    async def start(self, node_id, **changes):
+        """Start or restart a broker, with some of its settings changed."""
+        if node_id in self.brokers:
+            await self.stop(node_id)
+        first = {"data_dir": self.folder / node_id, "maintenance": {"interval_ms": 100}}
+        self.settings[node_id] = settings = self.settings.get(node_id, first) | changes
+        self.brokers[node_id] = broker = Broker(make(node_id=node_id, **settings), clock=self.clock)
+        await broker.start()
+
+    async def add(self, node_id, **settings):
+        """Start an empty broker, and add it to the cluster."""
+        own = free_addresses()
+        advertised = {"advertise": own["client"], "peer_advertise": own["peer"]}
+        await self.start(node_id, **_listening(own), **advertised, join=True, **settings)
+        await self.bus.add_broker(node_id, **own)
+        self.endpoints.append(own["client"])
+
+    async def stop(self, node_id):
+        await self.brokers.pop(node_id).stop()
+
+    async def follower(self):
+        leader = (await eventually(self.bus.cluster_health, lambda it: it.leader_id)).leader_id
+        return max(self.brokers.keys() - {leader})
+
+    def node(self, node_id="n1"):
+        return self.brokers[node_id]._services.node
+
+    def set_usage(self, node_id, **figures):
+        """Let a broker's store report other figures, until ``patch.undo()``."""
+        store = self.brokers[node_id].store
+        usage = store.usage
+        self.patch.setattr(store, "usage", lambda: replace(usage(), **figures))
+
+    def skip(self, seconds):
+        self.clock.skipped += seconds
+
+    async def run(self, line, status=0):
+        """Run a command line as printed, against this cluster."""
+        with self.patch.context() as patch:
+            patch.setenv("HOLDFAST_ENDPOINTS", ",".join(self.endpoints))
+            for name, path in self.security.items():
+                patch.setenv(f"HOLDFAST_{name.upper()}", str(path))
+            assert await asyncio.to_thread(run, shlex.split(line)[1:]) == status, line
+
+    async def doctor(self, until):
+        """Return the findings by kind, once ``until`` accepts them. Time passes faster with one broker."""
+        deadline = time.monotonic() + _PATIENCE
+        while time.monotonic() < deadline:
+            found = (await check_up(self.bus, limit=50, whole=True, timeout=5)).findings
+            if until(by_kind := {each.kind: each for each in found}):
+                return by_kind
+            self.skip(5 if len(self.settings) == 1 else 0)
+            await asyncio.sleep(0.03)
+        raise AssertionError(found)
+
+    async def _stop_all(self):
+        for node_id in list(self.brokers):
+            await self.stop(node_id)
+
+
+def free_addresses():
+    (port,) = free_ports(1, run=4)
+    return {"client": f"127.0.0.1:{port}", "peer": f"127.0.0.1:{port + 1}"}
+
+
+def _listening(own):
+    return {"listen": own["client"], "peer_listen": own["peer"]}
