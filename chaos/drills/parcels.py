@@ -110,6 +110,13 @@ async def _refuse_a_row(scene: Scene, bus: holdfast.Client, service: _Service) -
     await bus.set_schema(_OLD, schema.document, force=True)
     await service.resend()
 
+    async def reported() -> int:
+        activity = await bus.activity()
+        return len(activity.set_aside) + len(activity.unpublished)
+
+    # The report of a killed relay would hold the repartitioning back until it expires, after five minutes.
+    await until_none_left("the outbox's reports", reported)
+
 
 async def _repartition(scene: Scene, operator: Operator, service: _Service) -> None:
     await operator.run(f"repartition start {_OLD} {_NEW} --partitions 7")
