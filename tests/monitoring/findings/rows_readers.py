@@ -150,6 +150,7 @@ async def a_route_that_cannot_read_the_value(scene):
 @row("both_ends")
 async def a_group_that_gets_each_record_twice(scene):
     bus = await route(scene)
+    await bus.set_route("repartition.orders.1", "orders", to="copies")
     await bus.create_group("billing", GroupDefinition(topics=["orders", "copies"]))
     yield
     await bus.put_group("billing", GroupDefinition(topics=["copies"]))
