@@ -112,12 +112,10 @@ class TaskQueues:
     def prepare_worker(self, queue: str) -> str:
         """Declare a queue, apply the options that were given, and return its topic."""
         name = self.declare(queue)
-        definition, attempts = self._ensure_group(name), self.options.attempts
+        self._ensure_group(name)
         retention_ms = self.bus.topic(name).retention_ms
         try:
-            if attempts not in (None, definition.retry.attempts):
-                retry = replace(definition.retry, attempts=attempts)
-                self.bus.put_group(name, replace(definition, retry=retry))
+            self._apply_attempts(name)
             if self.options.retention is not None and retention_ms != self.options.retention_ms:
                 self.bus.change_topic(name, retention_ms=self.options.retention_ms)
         except PermissionDeniedError as error:
@@ -154,10 +152,21 @@ class TaskQueues:
                 for task_id in task_ids[first : first + _MAX_CANCELS]:
                     transaction.cancel_delayed(topic, valid_name(task_id))
 
-    def _ensure_group(self, name: str) -> GroupDefinition:
+    def _apply_attempts(self, name: str) -> None:
+        """Set the group's attempts if that option was given, and undo nobody else's change."""
+        while (attempts := self.options.attempts) is not None:
+            group = self.bus.group(name)
+            if group.definition is None or group.definition.retry.attempts == attempts:
+                return
+            wanted = replace(group.definition, retry=replace(group.definition.retry, attempts=attempts))
+            with suppress(GroupConflictError):  # Another writer has succeeded, so the group is read again.
+                self.bus.put_group(name, wanted, replaces=group.revision)
+                return
+
+    def _ensure_group(self, name: str) -> None:
         with suppress(UnknownGroupError):
-            if definition := self.bus.group(name).definition:
-                return definition
+            if self.bus.group(name).definition:
+                return
         self.ensure_topic(self.dead_letter)
         definition = GroupDefinition(
             topics=[name],
@@ -169,7 +178,6 @@ class TaskQueues:
         # A process with other options may have created the group in the meantime.
         with suppress(GroupConflictError):
             self.bus.create_group(name, definition)
-        return definition
 
     def _check_age(self, topic: TopicInfo) -> None:
         # Brokers report lag and lost records only for a group, so it must exist before any worker does.

@@ -247,6 +247,22 @@ def test_workers_name_the_retention_and_publishers_warn_before_it_ends(
     assert "has waited 0:31:00 and is lost after 1:00:00" in caplog.text
 
 
+def test_a_worker_sets_its_attempts_without_undoing_another_change(bus, endpoint, prefix, monkeypatch):
+    options = QueueOptions(address=endpoint, prefix=prefix)
+    name = TaskQueues(options).prepare_worker("q")
+    queues = TaskQueues(replace(options, attempts=2))
+
+    def put_after_an_operator(*given, **named):
+        monkeypatch.undo()
+        bus.put_group(name, replace(bus.group(name).definition, ack_timeout=77))
+        return queues.bus.put_group(*given, **named)
+
+    monkeypatch.setattr(queues.bus, "put_group", put_after_an_operator)
+    queues.prepare_worker("q")
+    definition = bus.group(name).definition
+    assert (definition.ack_timeout, definition.retry.attempts) == (77, 2)
+
+
 def test_priorities_get_a_warning(app):
     with pytest.warns(UserWarning, match="ignores priorities"):
         app.send_task("total", priority=3)
