@@ -32,8 +32,8 @@ _WIDTH = 100
 #: Other parts of the package call these methods, so they have no underscore, but programs do not need them.
 _INTERNAL = re.compile(
     r"\w*(Membership|Subscription)\.(abandon|by_place|check_ack|consumed|fence|handle_among|hear|in_order"
-    r"|is_overdue|release_overdue|wait_for_leases|broker_selects_copies|compacted_topics|definition|max_lease_ms"
-    r"|session"
+    r"|is_overdue|release_overdue|wait_for_leases|broker_selects_copies|compacted_topics|absent_topics"
+    r"|definition|max_lease_ms|session"
     r"|is_outdated|lease|let_go|release_waiting|settled_before|subscription|take_one)"
     r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(backlog|finish|lock|row|take)|\w+\.(to_)?message"
     r"|\w+Inbox\.(is_new|mark|pruned)"

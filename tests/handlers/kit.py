@@ -64,7 +64,7 @@ class FakeConnection:
         self.committed: dict[tuple[str, int], int] = {}
         self.definition: bus_pb2.GroupDefinition | None = None
         self.broker_selects_copies = False
-        self.compacted_topics = frozenset()
+        self.compacted_topics = self.absent_topics = frozenset()
         self.gone: list[tuple[str, int]] = []
         self.failure: HoldfastError | None = None
         self._changed = asyncio.Event()

@@ -215,3 +215,58 @@ async def test_a_command_names_an_unknown_group_and_still_works(client, test, co
     for name, is_unknown in (("billing", False), ("biling", True)):
         output = await command(*line.replace("NAME", name).split())
         assert ("there is no group" in output) == is_unknown, output
+
+
+@pytest.mark.parametrize("level", [6, 7])
+def test_a_worker_that_loses_the_race_to_create_its_group_adds_its_topic(before_put, level):
+    async def story(bus, worker):
+        await fill(bus, "cd")
+        before_put.append(lambda: bus.create_group("g", GroupDefinition(topics="c")))
+        async with worker("d") as seen:
+            assert seen == ["old d"]
+        assert await topics_of(bus) == ["c", "d"]
+
+    play(story, level)
+
+
+def test_a_worker_without_the_grant_to_manage_joins_a_group_that_another_has_just_created(before_put, caplog):
+    async def story(bus, worker):
+        async def deny():
+            await bus.create_group("g", GroupDefinition(topics="c", ack_timeout=7))
+            raise PermissionDeniedError("app may not manage group g")
+
+        await fill(bus, "c")
+        before_put.extend([deny] * 20)
+        async with worker("c", ack_timeout=9) as seen:
+            assert seen == ["old c"]
+        assert "created it" not in caplog.text
+
+    play(story)
+
+
+@pytest.mark.parametrize("cause", ["removed", "deleted"])
+def test_a_worker_is_not_ready_while_a_handler_has_lost_all_its_topics(cause):
+    async def story(bus, _):
+        async def is_ready_with(topics):
+            if cause == "removed":
+                await bus.put_group("g", GroupDefinition(topics=[*topics]))
+            else:
+                for topic in "cde":
+                    if topic in topics:
+                        await bus.create_topic(topic, if_not_exists=True)
+                    elif topic in {each.name for each in await bus.topics()}:
+                        await bus.delete_topic(topic)
+            await asyncio.sleep(3)
+            assert bus.worker_status.state.is_live
+            return bus.ready
+
+        await fill(bus, "cde")
+        bus.include(handler(["c", "d"], []))
+        bus.include(handler("e", []))
+        running = asyncio.ensure_future(bus.run(signals=False))
+        await asyncio.sleep(2)
+        assert [await is_ready_with(topics) for topics in ("de", "e", "ce")] == [True, False, True]
+        bus.stop()
+        await running
+
+    play(story)

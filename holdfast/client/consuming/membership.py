@@ -98,6 +98,11 @@ class Membership:
         return self._core.view.compacted_topics
 
     @property
+    def absent_topics(self) -> frozenset[str]:
+        """Return the member's topics and patterns that were deleted, or removed from its group."""
+        return self._core.view.missing_topics | self._core.view.dropped_topics
+
+    @property
     def in_order(self) -> bool:
         """Tell whether the group is ordered by partition, where a failure takes back later records."""
         return self._core.records.in_order

@@ -32,6 +32,10 @@ class GroupConnection(Protocol):
         """Return the compacted topics that the member reads. Brokers name them from 0.5 on."""
 
     @property
+    def absent_topics(self) -> frozenset[str]:
+        """Return the member's topics and patterns that were deleted, or removed from its group."""
+
+    @property
     def committed(self) -> Mapping[tuple[str, int], int]:
         """Return the group's last known durable offsets, by (topic, partition)."""
 

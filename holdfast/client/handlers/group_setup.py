@@ -205,6 +205,7 @@ class GroupSetup:
                 metrics.waited_for_topic(topic, self._group)
 
     async def _define(self, connection: Connection) -> None:
+        self.creates_by_joining = False  # Somebody else may have created the group since the last refusal.
         try:
             group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
         except UnknownGroupError:
@@ -232,12 +233,16 @@ class GroupSetup:
         return combined([*ready, self._wanted])
 
     async def _create(self, connection: Connection, whole: GroupDefinition) -> None:
-        request = groups_pb2.PutGroupRequest(name=self._group, definition=whole, create_only=True, replaces=0)
+        request = groups_pb2.PutGroupRequest(name=self._group, definition=whole, create_only=True)
         try:
             await connection.call(PUT_GROUP, request)
         except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
             # A join needs no `manage` grant, and asks less of a dead-letter topic. It reports what is left.
             self.creates_by_joining = True
+        except GroupConflictError:
+            # Somebody else has created the group since it was read.
+            group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+            await self._update(connection, group, whole)
         else:
             await self._on_created()
 

@@ -342,13 +342,17 @@ class Runner:
     @property
     def status(self) -> WorkerStatus:
         """Tell whether a call can begin, and if not, why. Any thread may ask."""
-        status = self._core.status(self._timers.time())
-        if status.state.is_ready and self._hooks.stalled:
+        status, options = self._core.status(self._timers.time()), self.handler.options
+        if not status.state.is_ready:
+            return status
+        if self._hooks.stalled:
             if self._calls.is_hung:
                 return WorkerStatus(WorkerState.STUCK, "all threads for hooks hang in calls that timed out")
             return WorkerStatus(WorkerState.WAITING, "on_assigned fails, or takes long")
-        if status.state.is_ready and not self.joined:
-            return WorkerStatus(WorkerState.WAITING, f"it is not in its group {self.handler.options.group}")
+        if not self.joined:
+            return WorkerStatus(WorkerState.WAITING, f"it is not in its group {options.group}")
+        if self._connection.absent_topics.issuperset(options.topics):
+            return WorkerStatus(WorkerState.WAITING, "all its topics were deleted, or removed from its group")
         return status
 
     # -- records in ---------------------------------------------------------------------
