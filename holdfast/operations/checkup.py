@@ -85,7 +85,13 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now), *findings.of_replication(health)]
     found += of_space(health, activity, space)
-    found += [*of_slow_leader(health), *outages, *of_sites(health), *archive[:limit]]
+    found += [
+        *of_slow_leader(health),
+        *outages,
+        *of_sites(health),
+        *findings.of_copies(health),
+        *archive[:limit],
+    ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]

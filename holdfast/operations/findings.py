@@ -22,7 +22,7 @@ from holdfast import (
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.common.target import FileName
 from holdfast.conditions.failures import FAILING_FOR, Failures
-from holdfast.text.plain_text import preview
+from holdfast.text.plain_text import plain, preview
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
@@ -133,6 +133,18 @@ def of_cluster(
             ("cluster", "access"),
             expiry.command,
         )
+
+
+def of_copies(health: ClusterHealth) -> Iterator[Finding]:
+    """Yield a finding for each process that was refused because another one of its name answers."""
+    refused = {copy for broker in health.brokers if broker.info for copy in broker.info.refused_copies}
+    for node_id, address in sorted(refused):
+        title = f"A second broker {node_id} is refused, at {plain(address) or 'an unknown address'}"
+        advice = (
+            f"One of the two runs on a copy of a disk. Stop the copy, or it takes the place of {node_id} "
+            "when the original is down. `holdfast recover` makes a separate cluster of the copy."
+        )
+        yield Finding("copy_refused", "warn", title, advice, command=command("cluster status"))
 
 
 def of_replication(health: ClusterHealth) -> Iterator[Finding]:

@@ -55,6 +55,7 @@ def status(
     )
     from holdfast.cli.output.printing import print_json, print_table
     from holdfast.errors import DeadlineExceededError
+    from holdfast.operations.findings import of_copies
     from holdfast.operations.sites import of_sites, site_lines
 
     if wait:
@@ -74,7 +75,7 @@ def status(
             say(level_line(view.info))
         for line in site_lines(view):
             say(line)
-        for finding in of_sites(view):
+        for finding in (*of_sites(view), *of_copies(view)):
             say(f"{finding.title}. {finding.advice}")
         if line := vacuum_line(view):
             say(line)

@@ -6,7 +6,7 @@ from datetime import timedelta
 from functools import partial
 
 from holdfast import GroupDefinition
-from holdfast.cluster.raft.membership import sites
+from holdfast.cluster.raft.membership import newcomers, sites
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.results import QueueTimes
 from holdfast.cluster.state import totals
@@ -14,8 +14,10 @@ from holdfast.cluster.state.limits import limits_of
 from holdfast.operations import findings
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.peer.tcp import TcpTransport
+from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.monitoring.activity import ActivityService
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
+from holdfast.rpc.settings import make
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 from tests.support.waiting import eventually
@@ -60,6 +62,21 @@ async def a_stopped_broker(scene):
     await scene.stop(node_id := await scene.follower())
     assert node_id in (yield).title
     await scene.start(node_id)
+
+
+@row("copy_refused")
+async def a_copy_of_a_running_broker(scene):
+    await scene.begin(3)
+    await scene.stop(node_id := await scene.follower())
+    shutil.copytree(scene.folder / node_id, scene.folder / "copy")
+    await scene.start(node_id)
+    await eventually(lambda: all(peer.connected for peer in scene.brokers[node_id].engine.status().peers))
+    own, settings = free_addresses(), scene.settings[node_id]
+    changes = {"listen": own["client"], "peer_listen": own["peer"], "data_dir": scene.folder / "copy"}
+    changes["members"] = settings["members"] | {node_id: own}
+    scene.patch.setattr(newcomers, "_REPORT_FOR", 3.0)
+    async with Broker(make(node_id=node_id, **settings | changes), clock=scene.clock):
+        assert f"{node_id} is refused, at {own['peer']}" in (yield).title
 
 
 @row("cut_off", "BrokerCutOff")
