@@ -124,12 +124,11 @@ async def a_follower_that_lags(scene):
     bus = await scene.begin(3)
     scene.patch.setattr(findings, "_BEHIND_ENTRIES", 5)
     node_id = await scene.follower()
-    leader = scene.brokers[(await bus.status()).leader_id]
-    send = leader._transport.send_append
-    # Clients still reach the follower, and its link stays open.
-    scene.patch.setattr(leader._transport, "send_append", lambda to, *rest: to == node_id or send(to, *rest))
+    # A follower without space answers the leader, but takes no entries.
+    scene.set_usage(node_id, disk_free=MIB, reusable=0)
+    await eventually(bus.cluster_health, lambda it: it.may_fail == 0)
     for _ in range(10):
-        await bus.publish("orders", b"1")
+        await bus.publish("orders", bytes(100_000))
     assert node_id in (yield).title
     scene.patch.undo()
 
