@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
@@ -12,10 +13,12 @@ from holdfast import Client, Cut, GroupDefinition, GroupInfo, errors
 from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Flag
+from holdfast.common.repartitioning import is_repartitioning
 from holdfast.settings.group_rules import check_together, unacked_limits, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.text.positions import is_relative
+from holdfast.text.shell import command
 
 #: This key says how to read a section. The cluster does not store it.
 _HANDLER_OWNS = "handler_owns_omitted"
@@ -63,6 +66,41 @@ class Groups(Kind):
         super().check(None if self.why_omitted(before or {}) else before, wanted)
 
     async def spare(self, bus: Client, change: Change) -> str:
+        reasons = [await self._keep_end(bus, change), await self._keep_sources(bus, change)]
+        return "; also, ".join(filter(None, reasons))
+
+    async def _keep_end(self, bus: Client, change: Change) -> str:
+        """Keep a group at its end of each repartitioning, because the other end has the same records."""
+        if change.before is None or self._sources(change.before) == self._sources(change.merged):
+            return ""
+        before, reasons = self._sources(change.before), []
+        for route in await bus.routes():
+            if not is_repartitioning(route.name) or not route.topics:
+                continue
+            old, new, after = route.topics[0], route.to, self._sources(change.merged)
+            present, other = (new, old) if before.reads(new) else (old, new)
+            if not before.reads(present) or before.reads(other) or not after.reads(other):
+                continue
+            topics = {*after.topics} - {other} | ({present} & {*before.topics})
+            if not replace(after, topics=sorted(topics)).reads(present):
+                topics.add(present)
+            kept = {"topics": sorted(topics)}
+            if replace(after, topics=kept["topics"]).reads(other):
+                kept["exclude"] = sorted({*(after.exclude or ()), other})
+            change.wanted |= kept
+            change.reset = {key: value for key, value in change.reset.items() if key not in kept}
+            advice = f"first run `{command('repartition move', old, change.keys[1])}`"
+            reasons.append(
+                f"the group stays on {present}, because it would get the same records again from {other}; "
+                + (advice if present == old else "it has moved, so bring the file up to date")
+            )
+        return "; also, ".join(reasons)
+
+    def _sources(self, table: Table) -> GroupDefinition:
+        return GroupDefinition(**{key: self.value(table, key) for key in ("topics", "patterns", "exclude")})
+
+    async def _keep_sources(self, bus: Client, change: Change) -> str:
+        """Keep the topics and patterns that running workers may read."""
         spared = []
         for key in ("topics", "patterns"):
             listed = self.value(change.merged, key)

@@ -9,6 +9,8 @@ import pytest
 
 import holdfast
 from holdfast.errors import ConfigurationError
+from holdfast.operations.repartition.move import move
+from holdfast.operations.repartition.start import start
 from holdfast.schemas.python_types import legacy_document_of
 from holdfast.testing import TestBus
 from tests.apply.kit import apply, passes, plan_of, planned
@@ -141,3 +143,22 @@ async def test_a_topic_that_no_running_worker_reads_can_leave_its_group(tmp_path
         await test.advance(1)
         (change,) = await apply(client, 'groups.work.topics = "orders"')
         assert change.after == {"topics": ["orders"]}
+
+
+@pytest.mark.parametrize("strict", [False, True])
+@pytest.mark.parametrize("has_moved", [False, True])
+@pytest.mark.parametrize("sources", ['topics = ["{}"]', 'topics = ["parcels", "v2"]', 'patterns = ["*"]'])
+async def test_a_file_does_not_take_a_group_across_a_repartitioning(bus, sources, has_moved, strict):
+    await apply(bus, '[groups.tracking]\ntopics = ["parcels"]')
+    await start(bus, "parcels", "v2", partitions=2)
+    present, other = ("v2", "parcels") if has_moved else ("parcels", "v2")
+    if has_moved:
+        await move(bus, "parcels", "tracking")
+    text = f'[groups.tracking]\nack_timeout = "7s"\n{sources.format(other)}'
+    left = (await plan_of(bus, text, strict=strict)).differences
+    assert any(f"stays on {present}" in each.text and each.fails(strict=False) for each in left)
+    await apply(bus, text, strict=strict)
+    definition = (await bus.group("tracking")).definition
+    assert (definition.reads(present), definition.reads(other)) == (True, False)
+    assert definition.ack_timeout == 7
+    assert not await planned(bus, text, strict=strict)
