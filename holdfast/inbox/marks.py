@@ -81,6 +81,7 @@ class Marks:
         self.keep = _checked(keep)
         self._now = now
         self._skips, self._warn_at = 0, _MANY_SKIPS
+        self._logged: dict[tuple[str, int], str] = {}
 
     def mark(self, record: Record) -> dict[str, Any]:
         """Return the record's mark: its position or, for a redriven record, the original's position."""
@@ -124,16 +125,23 @@ class Marks:
         return gone
 
     def _expired(self, record: Record, forward: int | str) -> MarkExpiredError:
-        # Lists of dead letters show only the first 200 bytes, so both ways out come before the details.
+        """Return the error for a refused record, and log it once for each horizon of a partition."""
         seek = f"holdfast group seek GROUP --topic {record.topic} --partition {record.partition}"
         mistake, command = "seek forward", f"{seek} --to {forward}"
         if record.replay:
             mistake, command = "cancel the replay", f"holdfast group replay cancel {record.replay}"
-        return MarkExpiredError(
+        # Dead letters and the worker's own log keep only 200 bytes, which end before the commands.
+        error = MarkExpiredError(
             f"the inbox has pruned this far (keep={self.keep:g}), so a redrive may repeat an effect. "
-            f"After a mistake, {mistake}; to rebuild, delete the inbox's rows and start again. "
+            f"After a mistake, {mistake}; to rebuild, delete the inbox's rows. "
+            "The worker's log has the commands for both cases. "
             f"Mistake: run `{command}`, and discard these dead letters. Rebuild: {self._rebuild}"
         )
+        if self._logged.get((record.topic, record.partition)) != command:
+            self._logged[record.topic, record.partition] = command
+            place = format_place(record.topic, record.partition, record.offset)
+            logger.warning("inbox %r refuses %s: %s", self.consumer, place, error)
+        return error
 
     def _count_skip(self, record: Record) -> None:
         self._skips += 1

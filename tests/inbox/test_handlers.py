@@ -81,7 +81,7 @@ async def test_each_prune_of_a_member_may_take_the_workers_state() -> None:
         subscriber("a", group="ledger", prune=lambda offsets, context, more: None)
 
 
-async def test_a_seek_behind_the_horizon_repeats_nothing_but_a_redrive_runs() -> None:
+async def test_a_seek_behind_the_horizon_repeats_nothing_but_a_redrive_runs(caplog) -> None:
     inbox, effects, broken = SqliteInbox("ledger", keep=0), [], {2}
 
     async def prune(offsets):
@@ -116,6 +116,8 @@ async def test_a_seek_behind_the_horizon_repeats_nothing_but_a_redrive_runs() ->
             error = test.dead_letters("dead")[-1].errors[0][1]
             assert "a redrive may repeat an effect" in error
             assert "After a mistake, seek forward; to rebuild, delete the inbox's rows" in error
+            assert "The worker's log has the commands" in error
+            assert caplog.text.count(f"seek GROUP --topic payments --partition {partition} --to 4`") == 1
 
             with db:
                 db.execute("DELETE FROM holdfast_inbox WHERE consumer = 'ledger'")
