@@ -93,7 +93,7 @@ def where(
         if len(found) == _MOST:
             note(f"the search ended after {_MOST} records; Client.find_records(limit=…) finds more")
         elif found and since != "earliest" and not as_json:
-            note(f"the search covered the time since {since}; use --since to search further back")
+            note(f"the search began at --since {since}; give an earlier time to search further back")
         return found if as_json else await _with_copies(bus, found, timeout)
 
     async def look(bus: holdfast.Client) -> list[Event]:
@@ -169,7 +169,7 @@ def _show(event: Event) -> None:
             [[each.group, _stage(each), _details(each, errors.get(each.group))] for each in found.groups],
         )
     else:
-        say("no group reads it")
+        say("no group that you may see reads it")
     if found.routes:
         rows = [[each.route, each.stage, _route_details(each)] for each in found.routes]
         print_table(["ROUTE", "RESULT", "DETAILS"], rows)
