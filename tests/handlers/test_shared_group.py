@@ -131,6 +131,30 @@ async def test_a_worker_without_the_grant_to_manage_creates_its_group_by_joining
     assert "created it, with 1 old record " in caplog.text
 
 
+@pytest.mark.parametrize("semantics", ["at_least_once", "at_most_once"])
+def test_a_worker_without_the_grant_to_manage_creates_its_group_for_all_its_handlers(
+    before_put, caplog, semantics
+):
+    async def deny():
+        raise PermissionDeniedError("app may not manage group g")
+
+    async def story(bus, _):
+        before_put.extend([deny] * 10)
+        seen = {"a": [], "b": []}
+        for topic, its_own in seen.items():
+            await bus.publish(topic, topic)
+            bus.include(handler(topic, its_own, semantics=semantics))
+        running = asyncio.ensure_future(bus.run(signals=False))
+        await asyncio.sleep(1)
+        assert seen == {"a": ["a"], "b": ["b"]}
+        assert len((await bus.group("g")).members) == 2
+        bus.stop()
+        await running
+
+    play(story)
+    assert caplog.text.count("created it, with 2 old records ") == 1
+
+
 @pytest.mark.parametrize("writer", ["worker", "update", "apply"])
 async def test_no_writer_undoes_a_change_between_its_read_and_its_write(
     client, test, before_put, command, writer

@@ -78,6 +78,7 @@ class GroupSetup:
         peers: the worker's handlers of this group. The first that is refused defines the group for all.
         lock: is shared with the peers, so that they do not repeat each other's calls.
         on_created: awaited after a call has created the group, and before any handler joins.
+        join_once: joins with a definition and leaves again, which creates the group without ``manage``.
     """
 
     def __init__(
@@ -92,8 +93,9 @@ class GroupSetup:
         peers: Sequence[Options] = (),
         lock: asyncio.Lock | None = None,
         on_created: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0),
+        join_once: Callable[[GroupDefinition], Awaitable[None]] = lambda _: asyncio.sleep(0),
     ) -> None:
-        self._on_created = on_created
+        self._on_created, self._join_once = on_created, join_once
         #: The worker cannot create the group by a call, so the next join has to.
         self.creates_by_joining = False
         self._peers, self._now_us = peers, now_us
@@ -235,7 +237,13 @@ class GroupSetup:
     async def _create(self, connection: Connection, whole: GroupDefinition) -> None:
         request = groups_pb2.PutGroupRequest(name=self._group, definition=whole, create_only=True)
         try:
-            await connection.call(PUT_GROUP, request)
+            try:
+                await connection.call(PUT_GROUP, request)
+            except (PermissionDeniedError, UnauthenticatedError):
+                if len(self._peers) < 2:
+                    raise
+                # The handler's own join would leave out its peers' topics, and adding them needs `manage`.
+                await self._join_once(whole)
         except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
             # A join needs no `manage` grant, and asks less of a dead-letter topic. It reports what is left.
             self.creates_by_joining = True

@@ -167,6 +167,7 @@ class Starter:
                 peers=peers,
                 lock=self.locks.setdefault(options.group, asyncio.Lock()),
                 on_created=lambda: self._log_creation(options.group),
+                join_once=partial(self._join_once, options.group),
             )
             connection.on_refusal = recover
         runner = self.make_runner(
@@ -180,6 +181,26 @@ class Starter:
             process=self.process(),
         )
         return runner
+
+    async def _join_once(self, group: str, definition: bus_pb2.GroupDefinition) -> None:
+        """Join a group as a member that takes no records, and leave it again."""
+        answered = asyncio.Event()
+        member = self.join(
+            group,
+            definition,
+            max_in_flight=0,
+            prefetch_bytes=None,
+            concurrency=1,
+            on_event=lambda event: answered.set() if isinstance(event, Welcomed) else None,
+        )
+        # The member has no credits, so this task ends only if the join is refused or the member is closed.
+        refusal = asyncio.create_task(member.take(1))
+        refusal.add_done_callback(lambda _: answered.set())
+        try:
+            await answered.wait()
+        finally:
+            await member.close()
+            await refusal
 
     async def _log_creation(self, group: str) -> None:
         """Log a new group with the records that it begins with, because its name may be misspelt."""
