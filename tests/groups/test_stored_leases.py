@@ -232,20 +232,38 @@ def test_a_stored_lease_costs_one_entry_for_each_response(scene, entries):
 # -- outcomes ------------------------------------------------------------------------------
 
 
+def act_as_old_broker(monkeypatch):
+    call = Connection.call
+
+    def without_settle(connection, method, request, *more, **named):
+        if isinstance(request, bus_pb2.ReceiveRequest):
+            request = copy.copy(request)
+            request.ClearField("settle")
+        return call(connection, method, request, *more, **named)
+
+    monkeypatch.setattr(Connection, "call", without_settle)
+
+
+def test_a_loop_does_not_wait_for_its_own_acks_at_an_old_broker(scene, monkeypatch):
+    scene.begin("a0 a1 a2")
+    act_as_old_broker(monkeypatch)
+
+    async def consume(bus):
+        got, seen = [], []
+        for _ in range(3):
+            got = await bus.receive("g", wait=25, acks=[each.token for each in got])
+            seen += [each.record.value for each in got]
+        return seen
+
+    assert scene.do(consume) == [b"a0", b"a1", b"a2"]
+
+
 @pytest.mark.parametrize("is_old_broker", [False, True])
 def test_a_call_settles_the_previous_response_and_names_refused_tokens(scene, monkeypatch, is_old_broker):
     scene.begin("a0 b0 a1")
     held = scene.receive()
     if is_old_broker:
-        call = Connection.call
-
-        def without_settle(connection, method, request, *more, **named):
-            if isinstance(request, bus_pb2.ReceiveRequest):
-                request = copy.copy(request)
-                request.ClearField("settle")
-            return call(connection, method, request, *more, **named)
-
-        monkeypatch.setattr(Connection, "call", without_settle)
+        act_as_old_broker(monkeypatch)
     got = scene.receive(acks=[held["a0"], "made up"], nacks=[Nack(held["b0"])])
     assert {token: error.reason for token, error in scene.last.refused.items()} == {
         "made up": "INVALID_ARGUMENT"

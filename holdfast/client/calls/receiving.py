@@ -35,6 +35,9 @@ _ANSWER_SECONDS = 4.0
 class ReceiveCalls(Calls):
     """Leases records to the caller, and settles them by their tokens."""
 
+    #: The broker of the last call ignored `settle`, as those before release 0.7 do. None: no call yet.
+    _ignores_settle: bool | None = None
+
     async def receive(
         self,
         group: str,
@@ -74,20 +77,27 @@ class ReceiveCalls(Calls):
             wait_ms=to_whole(to_ms(wait, "wait"), "wait"),
             definition=None if definition is None else to_definition(definition),
             request_id=request_id or self._effects.transaction_id().hex(),
-            settle=outcomes if outcomes.acks or outcomes.nacks else None,
         )
         seconds = to_seconds(timeout, self.options.timeout)
         await check_filter_level(self._connected, request.definition, seconds)
+        has_outcomes, settled = bool(outcomes.acks or outcomes.nacks), None
+        if has_outcomes and self._ignores_settle:
+            # Otherwise the call would wait for records that these outcomes hold back, until their leases end.
+            settled = await self._connected.call(_SETTLE, outcomes, timeout)
+            outcomes.Clear()
+        if has_outcomes or self._ignores_settle is None:
+            request.settle.CopyFrom(outcomes)  # Even if it is empty, the answer shows what the broker does.
         waiting = request.wait_ms / 1000
         answer = await self._connected.call(
             _RECEIVE, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
         )
         if answer.HasField("notice"):
             logger.warning("group %s: %s", group, answer.notice.text)
-        settled = answer.settled
-        if request.HasField("settle") and not answer.HasField("settled"):  # The broker is of an old release.
+        if request.HasField("settle"):
+            self._ignores_settle = not answer.HasField("settled")
+        if has_outcomes and self._ignores_settle and settled is None:
             settled = await self._connected.call(_SETTLE, outcomes, timeout)
-        return ReceivedList(from_received(answer), _refused(settled))
+        return ReceivedList(from_received(answer), _refused(answer.settled if settled is None else settled))
 
     async def settle(
         self,
