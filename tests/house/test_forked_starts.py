@@ -10,7 +10,7 @@ import pytest
 
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
-from tests.support.forked_starts import OWN_VARIABLES
+from tests.support.forked_starts import may_differ
 from tests.support.waiting import eventually_sync
 
 pytestmark = [
@@ -118,4 +118,4 @@ def test_a_fork_inherits_what_the_test_has_changed(tmp_path, monkeypatch):
 def test_no_import_reads_a_variable_that_differs_between_forks():
     names = subprocess.check_output([sys.executable, "-c", READS_OF_IMPORTS], text=True).split()
     assert "GRPC_ENABLE_FORK_SUPPORT" in names
-    assert [name for name in names if name.startswith(OWN_VARIABLES)] == []
+    assert [name for name in names if may_differ(name)] == []

@@ -21,8 +21,6 @@ import pytest
 _ROOT = Path(__file__).resolve().parents[2]
 _BROKER_MODULES = ("holdfast.rpc.process.main",)
 _COMMAND_MODULES = ("holdfast.client.client",)
-#: No import reads these variables, so a fork can get its own values.
-OWN_VARIABLES = ("HOLDFAST_", "PYTEST_")
 #: A fork reproduces only these values of the remaining arguments of ``Popen``.
 _PLAIN = {
     "executable": None, "preexec_fn": None, "close_fds": True, "pass_fds": (), "shell": False,
@@ -33,6 +31,11 @@ _MAX_CHARACTERS = 8192
 _MAX_SERVERS = 10
 _PR_SET_CHILD_SUBREAPER = 36
 _true_start = subprocess.Popen._execute_child
+
+
+def may_differ(variable):
+    """Tell whether a fork can get its own value of a variable, because no import reads it."""
+    return variable.startswith(("HOLDFAST_", "PYTEST_")) and variable != "HOLDFAST_CLIENT_PATCH_GRPC"
 
 
 class Server:
@@ -93,9 +96,7 @@ class ForkedStarts:
         request = {
             "arguments": words,
             "folder": str(folder.resolve()),
-            "variables": {
-                name: str(environment[name]) for name in environment if name.startswith(OWN_VARIABLES)
-            },
+            "variables": {name: str(environment[name]) for name in environment if may_differ(name)},
             "new_session": given["start_new_session"],
         }
         ends = given["p2cread"], given["c2pwrite"], given["errwrite"]
@@ -151,7 +152,7 @@ def _command(arguments):
 
 
 def _shared(environment):
-    return {name: value for name, value in environment.items() if not name.startswith(OWN_VARIABLES)}
+    return {name: value for name, value in environment.items() if not may_differ(name)}
 
 
 def _of_python(environment):
