@@ -3,6 +3,7 @@
 import asyncio
 import random
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
@@ -440,3 +441,28 @@ async def test_the_doctor_reports_both_ends_only_of_a_repartitioning(bus):
     await bus.create_group("audit", GroupDefinition(patterns="*", exclude="new"))
     titles = [finding.title for finding in (await check_up(bus, limit=5)).findings]
     assert [title for title in titles if "both ends" in title] == ["Group g reads both ends of a route"]
+
+
+async def test_a_move_does_not_lose_the_deletion_of_an_erased_key(client, test):
+    await client.create_topic("old", partitions=1, compact_after_ms=3_600_000)
+    await publish(client, [1])
+    assert await work(test, "old") == [1]
+    await start(client, "old", "new")
+    await test.settle()
+    await client.erase(["old"], ["k1"])
+    with pytest.raises(FailedPreconditionError, match="no copy of 1 record"):
+        await move(client, "old", "g")
+    await client.erase(["new"], ["k1"])
+    assert (await move(client, "old", "g")).waiting == 1
+
+
+async def test_the_status_warns_a_caller_who_may_not_see_all_readers(bus, caplog, monkeypatch):
+    async def refuse(*_):
+        return SimpleNamespace(allowed=False)
+
+    await start(bus, "old", "new")
+    await status(bus, "old")
+    assert "administrator" not in caplog.text
+    monkeypatch.setattr(type(bus), "check_access", refuse)
+    await status(bus, "old")
+    assert "others may still use old" in caplog.text

@@ -89,6 +89,7 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
     skipped: dict[int, array[int]] = defaultdict(lambda: array("q"))
     # A byte for each offset from the old floor on says whether that record has a copy.
     copied: dict[int, bytearray] = defaultdict(bytearray)
+    erased: set[bytes | None] = set()
     waiting = 0
     async with aclosing(bus.replay(new, end=end, linearizable=True)) as records:
         async for record in records:
@@ -100,6 +101,8 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
                     flags, at = copied[origin[1]], origin[2] - in_old.floors.get(origin[1], 0)
                     flags.extend(bytes(max(0, at + 1 - len(flags))))
                     flags[at] = 1
+            if is_from_erase(record.value, record.headers):
+                erased.add(record.key)
             if in_new.has(record.partition, record.offset):
                 continue
             if not is_done:
@@ -107,7 +110,7 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
                 waiting += 1
             elif record.partition in first or definition.reads(new):
                 skipped[record.partition].append(record.offset)
-    await _check_copied(bus, old, name, in_old, copied, before_route)
+    await _check_copied(bus, old, name, in_old, copied, erased, before_route)
 
     # A seek would forget what a group that reads both topics has settled in the new one.
     if not definition.reads(new):
@@ -206,13 +209,18 @@ async def _unsettled(bus: Client, old: str, name: str, settled: _Settled, end: C
     start = {it.partition: max(it.start_offset, settled.floors.get(it.partition, 0)) for it in parts}
     async with aclosing(bus.replay(old, start=start, end=end, linearizable=True)) as records:
         async for record in records:
-            is_open = not settled.has(record.partition, record.offset) and is_for(name, old, record.headers)
-            if is_open and not is_from_erase(record.value, record.headers):
+            if not settled.has(record.partition, record.offset) and is_for(name, old, record.headers):
                 yield record
 
 
 async def _check_copied(
-    bus: Client, old: str, name: str, settled: _Settled, copied: dict[int, bytearray], end: Cut
+    bus: Client,
+    old: str,
+    name: str,
+    settled: _Settled,
+    copied: dict[int, bytearray],
+    erased: set[bytes | None],
+    end: Cut,
 ) -> None:
     """Refuse the move if the group would lose a record."""
     is_compacted = bool((await bus.topic(old)).compact_after_ms)
@@ -221,7 +229,9 @@ async def _check_copied(
         at = record.offset - settled.floors.get(record.partition, 0)
         # Compaction may have removed a copy in favour of the copy of a later record with the same key.
         identity = record.key if is_compacted and record.key and not record.redriven else record[:3]
-        if any(copied[record.partition][at : at + 1]):
+        # No route copies the tombstone of an erase, but the new topic has its own if the erase named both.
+        has_twin = record.key in erased and is_from_erase(record.value, record.headers)
+        if has_twin or any(copied[record.partition][at : at + 1]):
             missing.pop(identity, None)
         else:
             missing[identity] = record[:3]

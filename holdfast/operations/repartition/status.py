@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 
 from holdfast import Client, RouteInfo
-from holdfast.errors import DeadlineExceededError
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.repartition.move import count_failed, definition_of
 from holdfast.operations.repartition.start import find_route
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +37,13 @@ async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float =
         timeout: the seconds to wait until the route has copied all records that were published so far.
     """
     route = await find_route(bus, old)
+    with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants.
+        if not (await bus.check_access("", "manage", "*")).allowed:
+            logger.warning(
+                "warning: you see only the groups, routes and schedules that you have grants for, and others "
+                "may still use %s; let an administrator run this command before you go on",
+                old,
+            )
     first = [each async for each in _of_route(bus, route, timeout)]
     first += [each async for each in _of_readers(bus, old, route)]
     first += [each async for each in _of_outboxes(bus, old)]
