@@ -80,9 +80,10 @@ def next_expiry(
     if ca is not None:
         from cryptography import x509  # noqa: PLC0415  (Plain connections start faster without it.)
 
-        at = max(it.not_valid_after_utc for it in x509.load_pem_x509_certificates(Path(ca).read_bytes()))
+        file = Path(ca).expanduser()
+        at = max(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(file.read_bytes()))
         advice = "Replace this file, here and at other clients, with the renewed ca.crt."
-        found.append(Expiry(f"authority in {ca}", at, command("security show", ca), advice))
+        found.append(Expiry(f"authority in {file}", at, command("security show", file), advice))
     return min(found, key=lambda each: each.at, default=None)
 
 

@@ -32,6 +32,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from holdfast.cluster.delivery.events import RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers
@@ -291,6 +292,9 @@ class LiveGroup:
             DamagedRowError: a batch is damaged on this node.
         """
         fetched = self.sending.next(reader, session, room, now)
+        if fetched is not None and fetched.records:
+            topic = (fetched.whole[0][0] if fetched.whole else fetched.sparse[0].flow).topic
+            self.state.context.tell(RecordsDelivered(self.state.name, topic, fetched.records, fetched.bytes))
         if self.state.definition.semantics == Semantics.AT_MOST_ONCE:
             # Records are settled before they are sent, and a handover may have waited for the delivery.
             self.proposing.propose_due(now)

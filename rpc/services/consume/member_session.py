@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from holdfast.cluster.delivery.events import AcksRefused, RecordsDelivered
+from holdfast.cluster.delivery.events import AcksRefused
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
@@ -305,10 +305,6 @@ class MemberSession:
             return self._live.fetch(reader, session, room, settles_next=self._deferred_settle is not None)
 
     def _serialise(self, fetched: Fetched) -> bytes:
-        if self._emit is not None:
-            flow = fetched.whole[0][0] if fetched.whole else fetched.sparse[0].flow
-            group = self._session.hello.group
-            self._emit(RecordsDelivered(group, flow.topic, fetched.records, fetched.bytes))
         rest = bus_pb2.Delivery()
         if self._dialect is None:
             self._live.carry_news(self._session, rest)
