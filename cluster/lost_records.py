@@ -44,7 +44,8 @@ class LostRecords:
             raise FailedPreconditionError(
                 f"{node_id} is not fenced, and has met no other version of its log, so it does not know what "
                 "the cluster lacks. After a promotion or a start from snapshots, run it where it reaches the "
-                "cluster, until its log names this command"
+                "cluster, until its log names this command. If its log says `another history`, run "
+                "`holdfast recover` on it, start it, and save its records with `holdfast export`"
             )
         self._w, self._reader = w, archive.with_chunks(w, chunks)
         self.last_index = journal.read_meta(w).last_index

@@ -225,7 +225,7 @@ def test_an_emptied_broker_ends_the_conflict(make):
     assert [week.export(node_id) for node_id in ALL] == [None] * 3
 
 
-def test_an_uncommitted_tail_of_a_repeated_term_is_dropped(make):
+def test_an_uncommitted_tail_of_a_repeated_term_is_dropped(make, caplog):
     week = make()
     cluster = week.cluster
     if cluster.elect().node_id == "n3":
@@ -242,6 +242,7 @@ def test_an_uncommitted_tail_of_a_repeated_term_is_dropped(make):
     assert week.core("n3").journal.last_term == term
     cluster.settle()
     assert week.core("n3").journal.leaderships() == week.core("n1").journal.leaderships()
+    assert "their term was used twice" in caplog.text
     assert week.roles()["n3"] == "follower"
 
 

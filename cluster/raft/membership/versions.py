@@ -75,6 +75,13 @@ class Versions:
         if {each.term for each in set(ours).difference(theirs)} & {each.term for each in theirs}:
             # Raft drops an uncommitted tail that conflicts with the leader's log, but cannot see the
             # conflict where a term was used twice.
+            logger.warning(
+                "this broker drops its log entries %d to %d, which it does not know as committed: their term "
+                "was used twice, as after a start on old snapshots, and the leader %s has other entries",
+                fork.first_index,
+                log.last_index,
+                leader.node_id,
+            )
             log.deleteEntriesFrom(fork.first_index - log.base_index)
             self._roster.refresh()
         return True
