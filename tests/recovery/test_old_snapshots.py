@@ -1,5 +1,6 @@
 """Brokers start on old snapshots of their disks: real services and clients, in virtual time."""
 
+import asyncio
 import json
 from dataclasses import replace
 
@@ -331,3 +332,27 @@ def test_leaders_below_the_level_write_no_id(make):
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_the_scenario_keeps_its_promises(seed):
     assert run(make_plan(seed, scenario="rollbacks")).violations == ()
+
+
+@pytest.mark.parametrize("intact", [(), ("n3",)], ids=["all disks", "two disks"])
+def test_a_publisher_that_has_seen_a_higher_term_finds_the_leader(make, caplog, intact):
+    week = make()
+    week.elect_anew(5)
+    process, stored = week.front.process("publisher"), []
+
+    async def publish():
+        endpoints = list(map(address_of, ALL))
+        async with process.client(ClientOptions(trace_context=False), endpoints=endpoints) as bus:
+            for _ in range(12):
+                stored.append(await bus.publish("orders", b"daily"))
+                await asyncio.sleep(5)
+
+    publisher = process.loop.create_task(publish())
+    assert week.cluster.run_until(lambda: stored)
+    week.roll_back(*(each for each in ALL if each not in intact))
+    week.publish(b"wednesday")
+    for node_id in intact:
+        week.cluster.start(node_id)
+    assert week.cluster.run_until(publisher.done, 70)
+    publisher.result()
+    assert caplog.text.count("although a broker has reported term") == 1

@@ -25,6 +25,7 @@ from holdfast.client.transport.endpoint import GET_STATUS, TRANSACT, Endpoint, M
 from holdfast.client.transport.failures import is_uncertain, said_by_broker
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
+from holdfast.client.transport.known_term import KnownTerm
 from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
@@ -134,7 +135,7 @@ class Connection:
         self._leader: Endpoint | None = None
         self._finding_leader: asyncio.Task[None] | None = None
         self._following: list[asyncio.Task[None]] = []
-        self._term = 0
+        self._term = KnownTerm()
         self.history = KnownHistory()
         self._shared = SharedRequests(self.history)
         self._history_watch = HistoryWatch(self.history, self._move_to)
@@ -172,8 +173,8 @@ class Connection:
 
     @property
     def term(self) -> int:
-        """Return the highest term that a broker has reported."""
-        return self._term
+        """Return the term of the newest leader or election that the client has heard of."""
+        return self._term.number
 
     @property
     def endpoints(self) -> list[Endpoint]:
@@ -496,19 +497,18 @@ class Connection:
         return True
 
     def _knows_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
-        return bool(status.leader_id) and status.term >= self._term
+        return bool(status.leader_id) and status.term >= self.term
 
     def _is_nearest_to_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
         """Tell whether this broker leads, or follows a leader that the client must not connect to."""
         if status.role == cluster_pb2.ROLE_LEADER:
-            return status.term >= self._term
+            return status.term >= self.term
         hidden = not self._options.discover or status.leader_address in self._foreign
         return hidden and status.leader_address not in self._endpoints and self._knows_leader(status)
 
     def _learn(self, status: cluster_pb2.ClusterStatus) -> list[Endpoint]:
         """Note the term and its leader, and return the brokers that were not known yet."""
-        if status.term > self._term:
-            self._term = status.term
+        if self._term.learn(status, _loop_time()):
             for endpoint in self._endpoints.values():
                 endpoint.leads = False
             self.subscribed_at = None
@@ -550,7 +550,7 @@ class Connection:
                 self.failed(endpoint, endpoint.foreign())
                 continue
             self._learn(status)
-            if status.leader_id and status.term >= self._term:
+            if self._knows_leader(status):
                 informed = True
                 await self._forget_others(status)
 
@@ -674,7 +674,7 @@ class Connection:
             " if they include lost records" if self.history.is_replaced_by(new) else "",
         )
         self.history.change(new)
-        self._term, self.subscribed_at = 0, None
+        self._term, self.subscribed_at = KnownTerm(), None
         self._newer.elections.forget()
         self._foreign.clear()
         for endpoint in self.endpoints:

@@ -1,0 +1,51 @@
+"""Keeps the term by which a client tells the present leader from a deposed one."""
+
+from __future__ import annotations
+
+import logging
+
+from holdfast.v1.cluster_pb2 import ClusterStatus
+
+logger = logging.getLogger(__name__)
+
+#: A deposed leader steps down within an election timeout, so one that lasts for so many seconds is real.
+_OUTLIVED_AFTER = 3.0
+
+
+class KnownTerm:
+    """Holds the highest term that a broker has reported, until a leader of a lower term outlives it.
+
+    Terms go back when disks go back to snapshots. A wrong guess costs only a retry, because brokers decide
+    who leads.
+    """
+
+    def __init__(self) -> None:
+        self.number = 0
+        #: A broker that kept its disk goes on reporting this term, but without a leader.
+        self._outlived = 0
+        self._doubted_since: float | None = None
+
+    def learn(self, status: ClusterStatus, now: float) -> bool:
+        """Take a broker's status into account, and tell whether the term has changed."""
+        if status.term >= self.number:
+            if not status.leader_id and status.term <= max(self.number, self._outlived):
+                return False
+        elif not status.leader_id or not self._is_outlived(status, now):
+            return False
+        before, self.number, self._doubted_since = self.number, status.term, None
+        return before != self.number
+
+    def _is_outlived(self, status: ClusterStatus, now: float) -> bool:
+        if self._doubted_since is None:
+            self._doubted_since = now
+        if now - self._doubted_since < _OUTLIVED_AFTER:
+            return False
+        self._outlived = self.number
+        logger.warning(
+            "%s leads in term %d, although a broker has reported term %d. If brokers were started on old "
+            "snapshots of their disks, records that were acknowledged before may be missing",
+            status.leader_id,
+            status.term,
+            self.number,
+        )
+        return True
