@@ -19,6 +19,7 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
+from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.common.target import FileName
 from holdfast.conditions.failures import FAILING_FOR, Failures
@@ -265,7 +266,12 @@ def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
     refused = {(table, topic) for table, topic, _ in activity.set_aside}
     late = [each for each in activity.unpublished if each[2] >= BEHIND_SECONDS]
     for table, topic, age in sorted(late, key=lambda each: -each[2])[:limit]:
-        title = f"A row of outbox {table!r} has waited {duration(age)} for topic {topic!r}"
+        title = f"A row of outbox {table!r} has waited {duration(age)} for "
+        if topic == FORBIDDEN_TOPICS:
+            advice = "The relay's log names the topic. Correct the row's topic, or grant the relay `publish`."
+            yield Finding("outbox_late", "warn", title + "a topic without a grant", advice, ("topics",))
+            continue
+        title += f"topic {topic!r}"
         advice = "The relay's log has the cause. Check that the topic exists and has an idempotency_ttl."
         if (table, topic) in refused:
             advice = (

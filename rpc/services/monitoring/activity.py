@@ -12,6 +12,7 @@ from functools import partial
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.totals import read_totals
 from holdfast.common.missed import recent_loss_in_words
+from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
@@ -33,7 +34,7 @@ MAX_ELECTIONS = 32
 
 
 def _to_report(request: pb.ReportOutboxRequest) -> list[Need]:
-    return [Need("publish", "topic", request.topic)] if request.topic else []
+    return [] if request.topic in ("", FORBIDDEN_TOPICS) else [Need("publish", "topic", request.topic)]
 
 
 class ActivityService(Service):
@@ -117,9 +118,11 @@ class ActivityService(Service):
     @call("Monitoring/ReportOutbox", _to_report)
     async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
         """Note how many rows of a topic a relay has set aside, and the age of its oldest row."""
+        if not _to_report(request) and not self._policy.knows_caller:
+            return pb.ReportOutboxResponse()  # These reports need no grant, so a stranger's must not count.
         if request.topic:
             self.outboxes.add(request.table, request.topic, request.rows, request.age_seconds)
-        elif self._policy.knows_caller or not self._policy.refuses:
+        else:
             self.readings.note("relay_missing", request.table[:MAX_NAME])
         return pb.ReportOutboxResponse()
 

@@ -19,6 +19,7 @@ from holdfast.outbox import Relay, SqliteOutbox
 from holdfast.testing import TestBus
 from tests.support.brokers import single
 from tests.support.console import serve
+from tests.support.secure_clients import secured
 from tests.support.waiting import eventually
 
 OUTBOX = SqliteOutbox()
@@ -92,6 +93,25 @@ async def test_each_cause_shows_in_doctor_console_and_metrics_until_it_is_fixed(
                 db.execute("DELETE FROM holdfast_outbox WHERE failed IS NOT NULL")
             await eventually(findings, lambda found: not found)
             await eventually(ages, lambda found: found == [0, 0, 0])
+
+
+@pytest.mark.slow
+async def test_a_topic_outside_the_relays_grants_shows_until_it_is_granted(db, tmp_path, monkeypatch):
+    monkeypatch.setattr("holdfast.outbox.relay.REPORT_EVERY", 0.05)
+    monkeypatch.setattr("holdfast.outbox.relay.REST", 0.2)
+    put(db, "parcel", age=600)
+    async with secured(tmp_path / "broker") as cluster:
+
+        async def findings():
+            found = (await check_up(cluster.admin, limit=5)).findings
+            return [each.title for each in found if each.kind == "outbox_late"]
+
+        async with relaying(await cluster.as_("shop", "publish topic:parcels"), tmp_path):
+            (title,) = await eventually(findings, bool)
+            assert title.endswith("for a topic without a grant")
+            await cluster.admin.create_topic("parcel", idempotency_ttl_ms="1d")
+            await cluster.allow("shop", "publish topic:parcel")
+            await eventually(findings, lambda found: not found)
 
 
 async def test_an_event_time_changes_neither_the_age_nor_the_headers(db, tmp_path):
