@@ -607,18 +607,20 @@ class HoldOp(_message.Message):
     def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., lease: _Optional[_Union[StoredLease, _Mapping]] = ...) -> None: ...
 
 class StoredLease(_message.Message):
-    __slots__ = ("session", "number", "request_id", "began_us", "records")
+    __slots__ = ("session", "number", "request_id", "began_us", "records", "history")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     BEGAN_US_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     session: str
     number: int
     request_id: str
     began_us: int
     records: _containers.RepeatedCompositeFieldContainer[LeasedRecords]
-    def __init__(self, session: _Optional[str] = ..., number: _Optional[int] = ..., request_id: _Optional[str] = ..., began_us: _Optional[int] = ..., records: _Optional[_Iterable[_Union[LeasedRecords, _Mapping]]] = ...) -> None: ...
+    history: bytes
+    def __init__(self, session: _Optional[str] = ..., number: _Optional[int] = ..., request_id: _Optional[str] = ..., began_us: _Optional[int] = ..., records: _Optional[_Iterable[_Union[LeasedRecords, _Mapping]]] = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class LeasedRecords(_message.Message):
     __slots__ = ("topic_id", "partition", "offsets", "fence", "due_us", "until_us")

@@ -12,7 +12,7 @@ from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.restores import Restores
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.client.model.events import AckRefused, Lost
-from holdfast.client.model.groups import GroupDefinition
+from holdfast.client.model.groups import GroupDefinition, Retry
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.failures import from_rpc
 from holdfast.cluster.levels import LATEST
@@ -199,6 +199,20 @@ def test_a_token_of_receive_settles_nothing_in_another_history(site):
     (new,) = site.call("Receive", receive, bus_pb2.ReceiveResponse).records
     assert new.record.value == b"new"
     assert not site.call("Settle", bus_pb2.SettleRequest(acks=[new.token]), bus_pb2.SettleResponse).refused
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+def test_a_lease_in_the_backup_neither_holds_its_record_back_nor_costs_an_attempt(site, ordering):
+    options = {"ack_timeout": 40, "retry": Retry(attempts=1), "dead_letter": "dead"}
+    site.run(site.bus.create_topic("dead"))
+    site.run(site.bus.create_group("g", GroupDefinition(topics=["t"], ordering=ordering, **options)))
+    site.publish(b"held")
+    assert len(site.run(site.bus.receive("g", wait=1))) == 1
+    site.restore("n1", site.back_up("n1"))
+    began = site.cluster.world.now
+    got = site.run(site.client().receive("g", wait=50))
+    assert [(each.record.value, each.record.attempt) for each in got] == [(b"held", 1)]
+    assert site.cluster.world.now - began < 15
 
 
 def test_a_broker_serves_only_calls_that_name_its_history_or_none(site):

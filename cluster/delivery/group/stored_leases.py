@@ -11,6 +11,7 @@ from collections import defaultdict
 
 from holdfast.cluster.delivery.group import lease_recovery
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.log.cuts import applied_history
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import ranges_from
 from holdfast.cluster.delivery.membership.hello import Held, Hello
@@ -55,9 +56,15 @@ def restore(state: GroupState, stored: dict[str, bytes], since: float, now: floa
         DamagedRowError: a batch is damaged on this node.
     """
     leases = {member: log_pb2.StoredLease.FromString(value) for member, value in stored.items()}
+    if not leases:
+        return
+    with state.context.read() as reader:
+        history = applied_history(reader)
     # If two rows name a record, the older lease has ended.
     for member in sorted(leases, key=lambda member: -leases[member].began_us):
-        _restore(state, state.members.seats[member], leases[member], since, now)
+        # After a restore, a recovery or a promotion, no caller can settle a lease of the old history.
+        if history.startswith(leases[member].history):
+            _restore(state, state.members.seats[member], leases[member], since, now)
 
 
 def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: float, now: float) -> None:

@@ -143,7 +143,11 @@ class Receiver:
         if context.level() < STORED_LEASES.level:
             return answer
         session.stored = lease = log_pb2.StoredLease(
-            session=session.id, number=tokens[0].lease, request_id=request_id, began_us=context.stamp_us()
+            session=session.id,
+            number=tokens[0].lease,
+            request_id=request_id,
+            began_us=context.stamp_us(),
+            history=tokens[0].history,
         )
         for (topic_id, partition, fence), same in groupby(tokens, lambda token: (*token.key, token.fence)):
             offsets = [token.offset for token in same]
