@@ -64,9 +64,11 @@ def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
         )
     if status.unknown_objects:
         title = f"The archive holds {counted(status.unknown_objects, 'unknown object')}"
-        yield _warning(
-            "archive_unknown", title, "No broker deletes such objects. `holdfast archive unknown` lists them."
+        advice = (
+            "No broker deletes such objects. `holdfast archive unknown` lists them, and deletes them with "
+            "--delete. Keep them while another version of this cluster runs, or has records to export."
         )
+        yield _warning("archive_unknown", title, advice)
 
 
 def _warning(kind: str, title: str, advice: str) -> Finding:

@@ -75,7 +75,8 @@ def check_start(settings: Settings, store: Store) -> None:
             raise _refused(
                 settings,
                 f"`members` names {_listed(named)}, and it belongs to a cluster of {_listed(known)}; members "
-                "are changed with `holdfast cluster add` and `remove`, not by settings",
+                "are changed with `holdfast cluster add` and `remove`, not by settings. After `holdfast "
+                "recover`, start the broker without `members`",
             )
     elif founders and len(founders) > 1:
         raise _lacks_members(settings, known)

@@ -208,7 +208,10 @@ def test_the_command_exports_what_only_the_intact_broker_has(make, tmp_path, cap
     export_lost(tmp_path / "n3", tmp_path / "lost")
     assert json.loads((tmp_path / "lost/orders.ndjson").read_text())["value"] == "tuesday"
     assert json.loads((tmp_path / "lost/delayed/orders.ndjson").read_text())["value"] == "later"
-    assert "has all waiting records" in capsys.readouterr().err
+    notes = capsys.readouterr().err
+    assert "has all waiting records" in notes
+    assert "holdfast import TOPIC --file FILE" in notes
+    assert "the folder delayed cannot be imported" in notes
 
 
 @pytest.mark.slow

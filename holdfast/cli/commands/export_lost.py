@@ -74,14 +74,21 @@ def export_lost(
 def _print_summary(
     lost: LostRecords, node_id: str, files: dict[str, int], compacted: set[str], erased: list[str]
 ) -> None:
+    from holdfast.cluster.names import AUDIT_TOPIC
+
     for name, count in files.items():
         say(f"{name}: {counted(count, 'record')}")
     say(f"exported {counted(sum(files.values()), 'record')} that {lost.other_id} never got")
     note(f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}")
     if files:
         note("publishers may have retried the newest records in the cluster; check before you import")
-    if lost.parent is None and any(Path(name).parent.name == "delayed" for name in files):
-        note(f"the folder delayed has all waiting records, and {lost.other_id} may have the older ones too")
+        note("to import a file, run: holdfast import TOPIC --file FILE")
+    if any(Path(name).stem == AUDIT_TOPIC for name in files):
+        note(f"{AUDIT_TOPIC} cannot be imported; it lists the commands that you may have to repeat")
+    if any(Path(name).parent.name == "delayed" for name in files):
+        note("the folder delayed cannot be imported; use `holdfast publish --at TIME --name NAME`")
+        if lost.parent is None:
+            note(f"that folder has all waiting records, and {lost.other_id} may have the older ones too")
     for name in sorted(compacted):
         note(f"warning: {name} is compacted, so an import replaces newer values of the same keys")
     if erased:
