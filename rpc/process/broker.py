@@ -36,6 +36,7 @@ from holdfast.rpc.access.policy import ADMINISTER
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
+from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER, Port, at_port
 from holdfast.rpc.node.certificates import Certificates, broker_name
@@ -466,6 +467,7 @@ class Broker:
 
     def _readings(self, services: NodeServices) -> Iterator[Reading]:
         yield "sessions", "", services[SubscribeService].sessions / self.settings.delivery.max_sessions
+        yield "open_files", "", descriptors.in_use() / descriptors.limit()
         yield "issuer_fails", "", bool(self._issuer and self._issuer.failure)
         for identity, seconds in self._certified.in_use() if self._certified else ():
             if identity == CALLER.get().identity or services.node.policy.may(ADMINISTER):

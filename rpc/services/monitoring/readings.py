@@ -10,7 +10,6 @@ from holdfast.cluster.results import Role
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.node import descriptors
 from holdfast.rpc.overload.backlog_view import limiting_backlogs
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import topics
@@ -79,7 +78,6 @@ class Readings:
         self.look()
         yield "disk_free", "", node.store.usage().disk_free
         yield "damaged_rows", "", node.engine.status().damaged_rows
-        yield "open_files", "", descriptors.in_use() / descriptors.limit()
         yield "clock_ahead", "", (node.bridge.stamp_us() - self._clock.wall_us()) / 1e6
         yield from self._of_counts()
         yield from self._of_notes()
