@@ -82,7 +82,7 @@ def test_twins_archive_side_by_side_and_delete_nothing_until_the_operator_decide
     real.sim.run_for(8)
     for each in (real, copy):
         assert each.knows_twin()
-        with pytest.raises(FailedPreconditionError, match="Stop the copy"):
+        with pytest.raises(FailedPreconditionError, match="Stop the other version"):
             each.delete(each.unknown() or ["ab/1/000000000001.chunks"])
     assert real.objects() == before
     real.take_over()
@@ -116,7 +116,7 @@ def test_an_erase_on_the_copy_of_an_idle_cluster_waits(keep):
     snapshot = Twin(real.sim)
     real.sim.run_for(2)
     copy = keep(Copy(snapshot, real.bucket))
-    with pytest.raises(HoldfastError, match="Stop the copy"):
+    with pytest.raises(HoldfastError, match="Stop the other version"):
         copy.client(lambda bus: bus.erase("t", "ada", timeout=8))
     assert real.archived() == [*VALUES, b"secret"]
 
@@ -158,7 +158,7 @@ def test_a_copy_that_mounts_the_archive_at_another_path_still_finds_the_original
     copy = keep(Copy(snapshot, MemoryBucket()))
     copy.places["/mnt"] = real.bucket
     copy.client(lambda bus: bus.set_archive("/mnt"))
-    with pytest.raises(FailedPreconditionError, match="Stop the copy"):
+    with pytest.raises(FailedPreconditionError, match="Stop the other version"):
         copy.delete(copy.unknown())
     assert real.archived() == [*VALUES, b"real"]
 
