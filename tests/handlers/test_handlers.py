@@ -257,6 +257,7 @@ async def test_a_member_that_lives_keeps_its_records_however_long_it_takes() -> 
     async with TestBus() as bus:
         bus.include(handle)
         bus.include(handle)
+        await bus.settle()  # A later join could move the partition, and a hand-over waits only 30 s.
         await bus.publish("t", "x")
         await bus.settle()
         assert done == []
