@@ -24,6 +24,8 @@ class SiteLoss(Restores):
             node.site = "east" if node_id in self.east else "west"
         #: The entries that each site has applied, by log index.
         self._applied: dict[str, dict[int, bytes]] = {"east": {}, "west": {}}
+        #: The entries that the promoted standby has applied only in memory, and must therefore apply again.
+        self._to_apply_again: set[tuple[str, int]] = set()
 
     def execute(self) -> None:
         """Lose the site under running clients, promote the standby with the longest log, and judge."""
@@ -88,6 +90,8 @@ class SiteLoss(Restores):
         store, rng = self.cluster.nodes[node_id].store, self.cluster.world.rng
         store.power = "on"
         writer = store.writer()
+        stored = journal.read_meta(writer).applied_index
+        self._to_apply_again = {(node_id, index) for index in self._applied["west"] if index > stored}
         promotion.promote(writer, promotion.plan(writer, node_id), rng.randbytes(16), rng.randbytes(16))
         store.commit()
         self.cluster.start(node_id)
@@ -99,6 +103,7 @@ class SiteLoss(Restores):
 
     def applying(self, node: SimNode, index: int, entry: bytes) -> None:
         """Check that the nodes of one site apply the same entries."""
+        self._to_apply_again.discard((node.node_id, index))
         if self._applied[node.site].setdefault(index, entry) != entry:
             self.violate("promotion-loses-more", f"{node.node_id} applies another entry at {index}")
 
@@ -109,6 +114,8 @@ class SiteLoss(Restores):
         end = max(map(self.last_index, self.west))
         if not cluster.run_until(lambda: min(map(self.last_index, self.west)) >= end):
             self.violate("promotion-loses-more", "a standby does not follow the promoted one")
+        if dropped := sorted(index for _, index in self._to_apply_again):
+            self.violate("promotion-loses-more", f"standbys had applied {dropped[:5]}, which are now lost")
         # The standbys may have got the first entries as a snapshot.
         first = min(west)
         if lost := [index for index in east if first <= index <= had and west.get(index) != east[index]]:
