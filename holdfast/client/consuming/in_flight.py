@@ -250,14 +250,16 @@ class InFlightRecords:
         """Continue with the claims that the broker has granted, and end the others."""
         nacks, dropped = [], []
         for offset, hold in list(partition.records.items()):
-            if hold.state is _CLAIMED and offset in granted:
+            # Such a record would be released instead of acked, when later ones have overtaken it already.
+            comes_again = self.in_order and not hold.outcome and partition.predates_seek(hold.ticket)
+            if hold.state is _CLAIMED and offset in granted and not comes_again:
                 partition.records[offset] = Hold(_BEGUN, hold.ticket, hold.since)
                 self.open += 1
             elif hold.state in (*_CLAIMS, State.DROPPED):
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
                     self._tell(Lost(*partition.place, offset))
-                elif offset in granted and hold.state is State.DROPPED:
+                if offset in granted and (comes_again or hold.state is State.DROPPED):
                     dropped.append((hold.ticket, offset))
                 elif offset in granted and hold.outcome:
                     nacks.append((hold.ticket, offset, hold.outcome))

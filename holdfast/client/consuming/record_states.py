@@ -6,6 +6,7 @@
     a new connection:       BEGUN -> CLAIMED -> DECIDED or DROPPED; an unanswered outcome -> DECIDED
                             BEGUN -> UNCLAIMED, in a plain subscriber
     a granted claim:        CLAIMED -> BEGUN; DECIDED -> its outcome; DROPPED -> a release
+                            after a seek in an ordered partition, CLAIMED or an ack -> a release
     an ack without a lease: LATE -> an ack, when the record is delivered again
 """
 

@@ -439,6 +439,24 @@ def test_acks_of_claims_from_before_a_seek_neither_settle_nor_release_a_new_deli
     assert handed.states() == {0: State.WAITING}
 
 
+@pytest.mark.parametrize("is_acked", [True, False])
+def test_no_record_overtakes_a_claim_from_before_a_new_fence(is_acked) -> None:
+    handed = member(in_order=True, partitions=1)
+    handed.hand(1, 4, [0, 1])
+    begin(handed, 1, 0, 1)
+    if is_acked:
+        handed.ack_through(at(0, 1))
+    handed.assign([bus_pb2.AssignedPartition(topic="t", slot=1, fence=8)], handed.disconnect())
+    assert handed.hand(1, 1, [2]) is None
+    (settle,) = handed.collect()
+    assert (acks(settle), [(n.offset, Nack(n.kind)) for n in settle.nacks]) == (
+        {},
+        [(0, RELEASE), (2, RELEASE)],
+    )
+    assert handed.lost == ([] if is_acked else [("t", 0, 0), ("t", 0, 1)])
+    assert handed.hand(1, 2, [0, 1, 2]) is not None
+
+
 def test_a_transaction_settles_without_a_word() -> None:
     handed = member()
     handed.hand(1, 4, [0])
