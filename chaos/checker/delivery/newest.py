@@ -60,12 +60,17 @@ def _is_over(flow: Flow, later: Handed, earlier: Handed) -> bool:
     story = flow.stories[later.offset]
     if later.offset in flow.unsure or story.dead or flow.stories[earlier.offset].restored:
         return False
-    if _first_ack(story) < _first_ack(flow.stories[earlier.offset]) and flow.group.ordering == "partition":
-        return False  # A member may ack the records of its partition out of order.
+    if (
+        _first_settled(story) < _first_settled(flow.stories[earlier.offset])
+        and flow.group.ordering == "partition"
+    ):
+        return False  # A member may settle the records of its partition out of order.
     acks = [told for told in story.told if told.outcome == "ack" and told.confirmed is not None]
     is_settled = any(rest.floor > later.offset for rest in flow.rest) and not flow.discards
     return bool(acks) or is_settled
 
 
-def _first_ack(story: Timeline) -> float:
-    return min((told.at for told in (*story.told, *story.refused) if told.outcome == "ack"), default=math.inf)
+def _first_settled(story: Timeline) -> float:
+    """Return when a member first tried to settle a record, by an ack or by a transaction."""
+    acks = [told.at for told in (*story.told, *story.refused) if told.outcome == "ack"]
+    return min([*acks, *(at for _, at in story.used)], default=math.inf)

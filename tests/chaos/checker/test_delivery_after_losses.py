@@ -4,11 +4,24 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.checker.delivery_events import Conditions
+from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest
 from holdfast.chaos.checker.handler_events import Killed
-from holdfast.chaos.checker.history import Event
+from holdfast.chaos.checker.history import Event, Outcome
 
-from .delivery_kit import Broken, assert_broken, found, group, handed, joined, leader, letter, log, over, told
+from .delivery_kit import (
+    Broken,
+    assert_broken,
+    found,
+    group,
+    handed,
+    joined,
+    leader,
+    letter,
+    log,
+    over,
+    told,
+    transacted,
+)
 
 LEVEL_7 = Conditions(100.0, blames_on_proof=True)
 
@@ -76,3 +89,14 @@ def test_it_is_found(name: str) -> None:
 @pytest.mark.parametrize("name", ALLOWED)
 def test_what_only_looks_like_it_is_allowed(name: str) -> None:
     assert found(ALLOWED[name]) == []
+
+
+@pytest.mark.parametrize(("earlier_at", "is_found"), [(2.2, True), (2.6, False)])
+def test_a_partition_may_end_on_an_old_record_only_after_commits_out_of_order(earlier_at, is_found) -> None:
+    events = [
+        *(group("partition", "exactly_once"), *log("ab"), joined("a1"), handed(0, 2), handed(1, 2.1)),
+        *(transacted("x", [0], earlier_at, outcome=Outcome.FAIL), transacted("y", [1], 2.4), over("a1", 3)),
+        *(joined("b1", 4), handed(0, 6, "b1"), transacted("z", [0], 7, client="b")),
+        FlowAtRest("n1", "g", "t", 0, 2, [], [], 0),
+    ]
+    assert ("order-ends-old" in {violation.promise for violation in found(events)}) == is_found
