@@ -1456,6 +1456,13 @@ def test_a_member_that_dies_with_many_records_and_handlers_holds_up_nobody() -> 
     world, a = many(10_000, concurrency=10_000)
     a.disconnect()
     assert tick_after(world, 2) < 2
+    assert world.group.settling.charged() == {}
+    # Only the second loss makes suspects of the records.
+    b = Client(world, "b", credits=10_000, concurrency=10_000)
+    world.run()
+    assert len(b.handed) == 10_000
+    b.disconnect()
+    assert tick_after(world, 2) < 2
     assert world.group.settling.charged() == {(world.topics["t"], 0): set(range(10_000))}
 
 
