@@ -18,6 +18,8 @@ from holdfast.cluster.state.machine import StateMachine
 _TOPIC = "orders"
 _STEP_S = 0.25
 _STEPS = 40
+#: A restart of the original withdraws the report of its copy, which returns after two more handshakes.
+_CALM_STEPS = 4
 
 
 def members_at(node_ids: list[str], moved: list[str], prefix: str = "copy-") -> Configuration:
@@ -59,13 +61,13 @@ class Copies(Restores):
         self._operate(self.front.endpoints, self._publish)
         cluster.settle()
         self._start_copies()
-        for step in range(_STEPS):
+        for step in range(_STEPS + _CALM_STEPS):
             self._staging.run_for(_STEP_S)
             self._dial_production()
             if self.violations:
                 return
             cluster.run_for(_STEP_S)
-            if step % 8 == 0:
+            if step % 8 == 0 and step < _STEPS:
                 self._operate(self.front.endpoints, self._publish)
                 self._disturb()
         self._check_reports()
