@@ -267,17 +267,16 @@ def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
     late = [each for each in activity.unpublished if each[2] >= BEHIND_SECONDS]
     for table, topic, age in sorted(late, key=lambda each: -each[2])[:limit]:
         title = f"A row of outbox {table!r} has waited {duration(age)} for "
-        if topic == FORBIDDEN_TOPICS:
-            advice = "The relay's log names the topic. Correct the row's topic, or grant the relay `publish`."
-            yield Finding("outbox_late", "warn", title + "a topic without a grant", advice, ("topics",))
-            continue
-        title += f"topic {topic!r}"
         advice = "The relay's log has the cause. Check that the topic exists and has an idempotency_ttl."
-        if (table, topic) in refused:
+        subject, look = f"topic {topic!r}", command("topic describe", topic)
+        if topic == FORBIDDEN_TOPICS:
+            subject, look = "a topic without a grant", ""
+            advice = "The relay's log names the topic. Correct the row's topic, or grant the relay `publish`."
+        elif (table, topic) in refused:
             advice = (
                 "Rows of this topic are set aside. In strict order, the later rows of their keys wait too."
             )
-        yield Finding("outbox_late", "warn", title, advice, ("topics",), command("topic describe", topic))
+        yield Finding("outbox_late", "warn", title + subject, advice, ("topics",), look)
     for table, topic, rows in activity.set_aside[:limit]:
         title = f"Outbox {table!r} has set aside {counted(rows, 'row')} for topic {topic!r}"
         advice = (
