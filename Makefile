@@ -52,6 +52,8 @@ test: $(READY) ## all checks beside the quick tests, with real brokers, a failov
 test-quick: $(READY) ### the quick tests without the checks
 	$(PYTEST) -m "not slow" $(PYTEST_ARGS)
 
+# Tests of real brokers lose races if two of them share a core.
+test-slow: WORKERS = $(JOBS)
 test-slow: $(READY) ## the slow tests, and some tests again on secure brokers
 	$(PYTEST) -m "slow and not release" $(PYTEST_ARGS)
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(WORKERS) $(SECURE_SAMPLE))
