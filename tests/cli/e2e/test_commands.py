@@ -188,7 +188,7 @@ def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint
     for topic in ("old", "new", "small"):
         holdfast("topic", "create", topic, "-p", "1" if topic == "small" else "3")
     holdfast("publish", "old", "-5", "--key", "ada", "--partition", "2", "-H", "unit=°C", "-H", "unit=F")
-    holdfast("publish", "old", "--timestamp", "1735639200000", stdin="2 books\n1 lamp\n")
+    holdfast("publish", "old", "--timestamp", "1735639200000", "--partition", "0", stdin="2 books\n1 lamp\n")
     with connect_sync(endpoint) as bus:
         bus.publish("old", b"\xff\0", key=b"\xfe", timestamp=0, headers={"holdfast-dead-group": b"\xfd"})
     holdfast("export", "old", "--file", "old.ndjson.gz")

@@ -274,6 +274,9 @@ class Caller:
             if raw is grpc.aio.EOF:
                 await call.code()
         except grpc.aio.AioRpcError as error:
+            if "SendMessageOperation" in (error.debug_error_string() or ""):
+                # gRPC loses the broker's status if the stream ends before the first write.
+                return await self.refusal(name, request)
             if error.code() in (grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL):
                 raise
             return (error.code().name, error_of(error)[2]) if error.code().name in REFUSED else None
