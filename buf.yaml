@@ -6,6 +6,8 @@ modules:
   - path: proto/internal
 lint:
   use: [STANDARD]
+  # These are copies of Google's files.
+  ignore: [proto/google]
   # Released clients rely on these conventions, and newer services keep to them.
   ignore_only:
     # The name of a service is part of every call's path. Newer ones are named like the first.

@@ -24,7 +24,7 @@ FOURTH_LEVEL = "486508cd"
 FIFTH_LEVEL = "9168d8a7"
 #: Release 0.6, whose newest feature level is 6: its clients, wire and data are kept working.
 SIXTH_LEVEL = "3838263c"
-#: The release that benchmarks compare this checkout with.
+#: The release that benchmarks and `buf breaking` compare this checkout with.
 LAST_RELEASE = SIXTH_LEVEL
 #: For each earlier feature level, a commit whose newest level it is.
 OF_LEVEL = {

@@ -11,6 +11,8 @@ import pytest
 from google.protobuf import descriptor_pb2
 from grpc_tools import protoc
 
+from holdfast.chaos import released
+
 ROOT = Path(__file__).resolve().parents[2]
 PUBLIC = ROOT / "proto"
 BUF = ROOT / "scripts" / "buf"
@@ -48,15 +50,42 @@ def test_go_and_java_need_no_options_of_their_own(
         )
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
-def test_buf_has_nothing_to_say() -> None:
+@pytest.fixture(scope="module")
+def buf():
+    """Run buf in the repository's root, and return its exit status and its output."""
     if shutil.which("npm") is None:
-        pytest.skip("npm is not installed: the .proto files are NOT linted here")
-    buf = BUF / "node_modules" / ".bin" / "buf"
-    if not buf.exists():
+        pytest.skip("npm is not installed: the .proto files are NOT checked here")
+    program = BUF / "node_modules" / ".bin" / "buf"
+    if not program.exists():
         subprocess.run(
             ["npm", "ci", "--ignore-scripts"], cwd=BUF, check=True, capture_output=True, timeout=200
         )
-    ran = subprocess.run([buf, "lint"], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
-    assert (ran.returncode, ran.stdout, ran.stderr) == (0, "", "")
+
+    def run(*arguments):
+        ran = subprocess.run(
+            [program, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False
+        )
+        return ran.returncode, ran.stdout + ran.stderr
+
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_buf_has_nothing_to_say(buf) -> None:
+    assert buf("lint") == (0, "")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_buf_finds_nothing_that_breaks_the_last_release(buf, tmp_path) -> None:
+    release = released.source(released.LAST_RELEASE)
+    assert buf("breaking", "--against", release) == (0, "")
+
+    # The same check refuses a renamed field, so the rules in buf.yaml are in force.
+    shutil.copy(ROOT / "buf.yaml", tmp_path)
+    records = shutil.copytree(PUBLIC, tmp_path / "proto") / "holdfast/v1/records.proto"
+    records.write_text(records.read_text().replace("uint32 attempts =", "uint32 tries ="))
+    status, said = buf("breaking", tmp_path, "--against", release)
+    assert status != 0
+    assert "attempts" in said
