@@ -20,6 +20,7 @@ from pathlib import Path
 
 from holdfast.chaos.drills import compose
 from holdfast.chaos.drills.catalog import DRILLS
+from holdfast.chaos.drills.clients import command as clients
 from holdfast.chaos.drills.report import render
 from holdfast.chaos.drills.scene import Drill
 from holdfast.chaos.drills.stage import EndedTarget, Outcome, perform
@@ -32,6 +33,9 @@ from holdfast.errors import HoldfastError
 
 def main(arguments: list[str] | None = None) -> int:
     """Run drills; the exit status."""
+    arguments = sys.argv[1:] if arguments is None else arguments
+    if arguments[:1] == [clients.NAME]:
+        return clients.main(arguments[1:])
     options = _parser().parse_args(arguments)
     if options.list:
         for name, kind in DRILLS.items():
@@ -142,6 +146,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="holdfast.chaos.drills",
         description="Break a cluster under load; judge what its clients were told.",
+        epilog=f"To test your own client, see `{clients.NAME} --help`.",
     )
     parser.add_argument("names", nargs="*", metavar="NAME", help="drills to run; none: all")
     parser.add_argument("--list", action="store_true", help="print the drills and end")

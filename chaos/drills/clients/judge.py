@@ -1,0 +1,167 @@
+"""Judges a history, and names the likely mistake behind each property that does not hold."""
+
+from __future__ import annotations
+
+import math
+import signal
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from holdfast.chaos.drills.clients.history import History, Record, Step
+
+#: The group's ack timeout in the steps without faults. It is the shortest that brokers allow.
+LEASE_SECONDS = 5.0
+#: Two copies print into two pipes, so the drill may read their lines in the wrong order by this much.
+_SKEW_SECONDS = 0.25
+#: After its shutdown hooks, the JVM exits with 128 + SIGTERM. Other runtimes raise the signal again.
+_CLEAN_EXITS = (0, 128 + signal.SIGTERM, -signal.SIGTERM)
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """Says what the drill saw of one property. The property holds if there is no ``mistake``."""
+
+    name: str
+    seen: str
+    mistake: str = ""
+
+    def __str__(self) -> str:
+        if self.mistake:
+            return f"FAILED  {self.name}: {self.seen}. Likely mistake: {self.mistake}."
+        return f"ok      {self.name}: {self.seen}"
+
+
+def judge(history: History, max_pause: float) -> list[Verdict]:
+    """Return one verdict for each property."""
+    checks = {
+        "nothing lost": _lost(history),
+        "nothing stored twice": _stored_twice(history),
+        "order": _order(history),
+        "attempts": _attempts(history),
+        "longest pause": _pause(history, max_pause),
+        "clean stop": _stop(history),
+    }
+    return [Verdict(name, *found) for name, found in checks.items()]
+
+
+def _lost(history: History) -> tuple[str, str]:
+    records, stored = history.records.values(), set(history.stored)
+    if missing := [each for each in records if (each.key, each.value) not in stored]:
+        return (
+            f"the topic lacks {_name(missing)}",
+            "the program ignores a failed Publish, or drops the key. Repeat the call until it succeeds",
+        )
+    if unfinished := [each for each in records if each.finished is None]:
+        return (
+            f"no handler finished {_name(unfinished)}",
+            "the program acks a record before its handler has succeeded. Ack afterwards, and nack a failure",
+        )
+    return f"all {len(records)} records were stored and handled", ""
+
+
+def _stored_twice(history: History) -> tuple[str, str]:
+    copies = Counter(value for _, value in history.stored)
+    if doubled := [each for each in history.records.values() if copies[each.value] > 1]:
+        return (
+            f"the topic has several copies of {_name(doubled)}",
+            "a repeated Publish has no idempotency key, or a new one. Send the same key in each attempt",
+        )
+    return f"the topic has {len(history.stored)} records", ""
+
+
+def _order(history: History) -> tuple[str, str]:
+    places = {value: place for place, (_, value) in reversed(list(enumerate(history.stored)))}
+    latest: dict[str, Record] = {}
+    for record in (each for each in history.records.values() if each.value in places):
+        before, latest[record.key] = latest.get(record.key), record
+        if before is None:
+            continue
+        if places[record.value] < places[before.value]:
+            return (
+                f"the topic has {_name([record])} before {before.value} of the same key",
+                "the program publishes a key's records at once. Wait for each answer before the next Publish",
+            )
+        if _overtook(record, before):
+            return (
+                f"a handler began {_name([record])} before {before.value} of the same key was finished",
+                "the program acks a record before its handler has ended, or runs a key's records at once",
+            )
+    return f"the records of {len(latest)} keys were stored and handled in order", ""
+
+
+def _overtook(record: Record, before: Record) -> bool:
+    """Tell whether a record began too early. A predecessor that never finished counts as lost instead."""
+    if not record.runs or before.finished is None:
+        return False
+    first = record.runs[0]
+    is_one_pipe = all(run.copy == first.copy for run in before.runs)
+    return first.started + (0 if is_one_pipe else _SKEW_SECONDS) < before.finished
+
+
+def _attempts(history: History) -> tuple[str, str]:
+    records = history.records.values()
+    for record in (each for each in records if not each.step.is_fault and each.step is not Step.STOP):
+        seen, expected = [run.attempts for run in record.runs], list(range(record.failures + 1))
+        if seen != expected:
+            if len(seen) < len(expected):
+                mistake = "the program acks a record that it has not handled, or whose handler failed"
+            elif record.step is Step.OUTLAST_LEASE:
+                mistake = "the program does not extend its leases. Send extensions within ack_timeout_ms"
+            else:
+                mistake = "the program drops outcomes, or takes records that it does not handle"
+            return f"{_name([record])} ran with the attempts {seen} instead of {expected}", mistake
+        if record.failures and record.runs[1].started - record.runs[0].started > 0.9 * LEASE_SECONDS:
+            return (
+                f"{_name([record])} came again only when its lease had expired",
+                "the program does not nack a record whose handler failed",
+            )
+    repeated = sum(len(each.runs) > 1 for each in records if each.step.is_fault)
+    return f"exact without faults; {repeated} records ran again during faults", ""
+
+
+def _pause(history: History, limit: float) -> tuple[str, str]:
+    seconds, work, step = max(_pauses(history), key=lambda pause: pause[0], default=(0.0, "", Step.START))
+    seen = f"{seconds:.1f} s in {work}, while the drill {step.value} (limit {limit:g} s)"
+    if seconds <= limit:
+        return seen, ""
+    if step in (Step.FREEZE_USED, Step.FREEZE_LEADER):
+        return seen, "calls wait for a frozen broker. Give each attempt a deadline, then use a new connection"
+    return seen, "the program waits too long before it retries, or repeats Receive with a new request_id"
+
+
+def _pauses(history: History) -> Iterator[tuple[float, str, Step]]:
+    """Yield for each record how long it waited while the program got nothing else of that kind done."""
+    records = history.records.values()
+    publishes = [each.published for each in records if each.published is not None]
+    handling = [at for each in records for run in each.runs for at in (run.started, run.finished) if at]
+    for record in records:
+        # A program needs time to start, which is no pause.
+        if record.published is None or record.step is Step.START:
+            continue
+        yield _idle(record.given, record.published, publishes), "publishing", record.step
+        if record.runs:
+            yield _idle(record.published, record.runs[0].started, handling), "consuming", record.step
+
+
+def _idle(begin: float, end: float, progress: list[float]) -> float:
+    return end - max(begin, max((at for at in progress if at < end), default=-math.inf))
+
+
+def _stop(history: History) -> tuple[str, str]:
+    records = [each for each in history.records.values() if each.step is Step.STOP]
+    if history.exit_status is None:
+        return "the program did not end after SIGTERM", "the program, or a wrapper of it, ignores the signal"
+    if again := [each for each in records if [run.attempts for run in each.runs] not in ([], [0])]:
+        return (
+            f"{_name(again)} ran again or was charged an attempt",
+            "the program exits before it has finished its records and sent their outcomes with Settle",
+        )
+    if history.exit_status not in _CLEAN_EXITS:
+        return f"the exit status was {history.exit_status}", "the program treats its own stop as an error"
+    return "no record ran again, and no attempt was charged", ""
+
+
+def _name(records: list[Record]) -> str:
+    more = f" and {len(records) - 1} more" if len(records) > 1 else ""
+    return f"record {records[0].value} (given while the drill {records[0].step.value}){more}"
