@@ -5,17 +5,26 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+_LIST_ITEM = re.compile(r"^\* .*", re.MULTILINE)
 _PAGE_LINK = re.compile(r"\[([^]]+)\]\(([^)#:]+\.md)\)")
 
 Entry = dict[str, "str | list[Entry]"]
 
 
 def navigation(folder: Path) -> list[Entry]:
-    """Return a section for each heading of the index, with the whole pages that the section links to."""
-    entries: list[Entry] = [{"Contents": "README.md"}]
-    for section in (folder / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
-        heading, _, text = section.partition("\n")
-        entries.append({heading: [_entry(folder, title, page) for title, page in _PAGE_LINK.findall(text)]})
+    """Return a section for each heading of the index that has a list of pages."""
+    return [{"Home": "README.md"}, *_sections(folder, (folder / "README.md").read_text(encoding="utf-8"), 2)]
+
+
+def _sections(folder: Path, text: str, level: int) -> list[Entry]:
+    """Return the sections of one level, each with the whole pages that it lists and with its subsections."""
+    entries: list[Entry] = []
+    for section in text.split(f"\n{'#' * level} ")[1:]:
+        heading, _, body = section.partition("\n")
+        items = "".join(_LIST_ITEM.findall(body.partition("\n#")[0]))
+        pages = [_entry(folder, title, page) for title, page in _PAGE_LINK.findall(items)]
+        if below := pages + _sections(folder, body, level + 1):
+            entries.append({heading: below})
     return entries
 
 

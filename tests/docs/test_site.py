@@ -4,16 +4,26 @@ import re
 import shutil
 from collections import Counter
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from markdown_it import MarkdownIt
 
 from holdfast.chaos.browser import chromium, find_chromium
+from scripts.manual.navigation import navigation
 from scripts.manual.pages import ManualError, Pages
 from scripts.manual.site import build
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
+
+FIRST_RESULTS = {
+    "add partitions": "build/repartitioning.html",
+    "poison message": "build/retries.html",
+    "rollback": "operate/upgrading.html",
+    "dead letter queue": "build/retries.html",
+    "disaster recovery": "operate/standby.html",
+}
 
 needs_npm = pytest.mark.skipif(not shutil.which("npm"), reason="npm is not installed: the site is NOT built")
 
@@ -41,6 +51,15 @@ def test_a_link_to_no_file_of_the_repository_is_refused(tmp_path, target):
         Pages(repository_with(tmp_path, f"[a link]({target})"), tmp_path / "pages").write()
 
 
+def test_the_navigation_has_the_groups_and_lists_of_the_index(tmp_path):
+    lines = ["# Index", "## Hello", "[A](a.md)", "## Build", "* [A](a.md)", "### Read", "* [B](b.md): Why?"]
+    (tmp_path / "README.md").write_text("\n\n".join(lines))
+    assert navigation(tmp_path) == [
+        {"Home": "README.md"},
+        {"Build": [{"A": "a.md"}, {"Read": [{"B": "b.md"}]}]},
+    ]
+
+
 @needs_npm
 @pytest.mark.release
 @pytest.mark.timeout(300)
@@ -61,6 +80,7 @@ async def test_the_site(tmp_path):
 
     if find_chromium() is None:
         pytest.skip("Chromium is not installed: the site was built, but NOT opened")
+    await check_search(site)
     # One page with all diagrams loads much faster than their pages and the whole search index.
     diagrams = re.findall(r"```mermaid.*?```", "".join(source.read_text() for source in built), re.DOTALL)
     (tmp_path / "docs/README.md").write_text("# Index\n\nA needle.\n")
@@ -75,6 +95,18 @@ def has_same_blocks(source, page):
     on_git_host = MarkdownIt().enable("table").render(source.read_text())
     on_site = page.read_text().partition("<article")[2].partition("</article>")[0]
     return Counter(blocks.findall(on_site)) == Counter(blocks.findall(on_git_host))
+
+
+async def check_search(site):
+    async with chromium() as browser:
+        tab = await browser.new_page(offline=True)
+        tab.set_default_timeout(90_000)
+        for query, page in FIRST_RESULTS.items():
+            await tab.goto((site / "index.html").as_uri())
+            await tab.locator(".md-search__button").click()
+            await tab.get_by_role("combobox").fill(query)
+            first = await tab.locator("ol li a[href*='h=']").first.get_attribute("href")
+            assert urlsplit(first).path == str(site / page), query
 
 
 async def check_in_browser(page, diagrams):
