@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from holdfast.chaos import postgres
 from holdfast.chaos.ports import is_free
 from holdfast.common.contexts import ContextFile
 from holdfast.common.target import Target
@@ -18,6 +19,7 @@ from holdfast.common.target import Target
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = (
     "start/quickstart.md",
+    "start/first-service.md",
     "operate/upgrading.md",
     "operate/brokers.md",
     "operate/snapshots.md",
@@ -128,8 +130,25 @@ def _pattern(expected: str) -> re.Pattern[str]:
     return re.compile(r"\s*\n\s*".join(lines) + r"\s*")
 
 
+@pytest.fixture
+def database(name, monkeypatch):
+    """Give a page that creates databases a PostgreSQL of its own."""
+    if "createdb" not in (ROOT / "docs" / name).read_text():
+        yield
+        return
+    if postgres.find() is None:
+        pytest.skip(f"{name}: {postgres.MISSING}")
+    with postgres.Postgres() as running:
+        monkeypatch.delenv("DATABASE_URL", raising=False)
+        for setting in running.dsn.split():
+            key, _, value = setting.partition("=")
+            monkeypatch.setenv(f"PG{key.upper()}", value)
+        yield
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.usefixtures("database")
 @pytest.mark.parametrize("name", PAGES)
 def test_a_page_can_be_followed(name: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     blocks = _BLOCK.findall((ROOT / "docs" / name).read_text())

@@ -1,0 +1,34 @@
+"""A new user can read the pages for a first service in order, and in one sitting."""
+
+import re
+from itertools import pairwise
+from pathlib import Path
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+PAGES = [
+    DOCS / f"{name}.md"
+    for name in (
+        "start/quickstart",
+        "start/concepts",
+        "start/first-service",
+        "build/publishing",
+        "build/handlers",
+        "build/retries",
+        "build/schemas",
+        "build/exactly-once",
+        "build/testing",
+        "build/workers",
+    )
+]
+WORDS_PER_MINUTE = 200
+
+
+def test_each_page_ends_with_a_link_to_the_next():
+    for page, following in pairwise(PAGES):
+        targets = re.findall(r"\]\(([^)#]+)", page.read_text().splitlines()[-1])
+        assert following in [(page.parent / target).resolve() for target in targets], page.name
+
+
+def test_the_pages_take_at_most_forty_minutes_to_read():
+    words = sum(len(page.read_text().split()) for page in PAGES)
+    assert words / WORDS_PER_MINUTE <= 40, "move the rules for rare cases to docs/reference"
