@@ -24,7 +24,7 @@ def main(arguments: list[str]) -> int:
     parser = _parser()
     given = vars(parser.parse_args(arguments))
     keep = given.pop("keep")
-    options = Options(**given)
+    options = Options(**given | {"patience": given["patience"] or given["max_pause"] + 20})
     if not options.command or shutil.which(options.command[0]) is None:
         parser.error(
             f"--command: {shlex.join(options.command[:1])!r} is no program. No shell runs the command"
@@ -78,9 +78,8 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--patience",
         type=_seconds,
-        default=30.0,
         metavar="SECONDS",
-        help="give up if the program finishes no new record for this long (default: 30)",
+        help="give up if the program finishes no new record for this long (default: --max-pause + 20)",
     )
     add("--keep", action="store_true", help="keep the logs of the program and the brokers")
     return parser

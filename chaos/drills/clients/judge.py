@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import math
 import signal
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 
 from holdfast.chaos.drills.clients.history import History, Record, Step
 
@@ -121,7 +121,7 @@ def _attempts(history: History) -> tuple[str, str]:
 
 
 def _pause(history: History, limit: float) -> tuple[str, str]:
-    seconds, work, step = max(_pauses(history), key=lambda pause: pause[0], default=(0.0, "", Step.START))
+    seconds, work, step = max(pauses(history), key=lambda pause: pause[0], default=(0.0, "", Step.START))
     seen = f"{seconds:.1f} s in {work}, while the drill {step.value} (limit {limit:g} s)"
     if seconds <= limit:
         return seen, ""
@@ -130,22 +130,24 @@ def _pause(history: History, limit: float) -> tuple[str, str]:
     return seen, "the program waits too long before it retries, or repeats Receive with a new request_id"
 
 
-def _pauses(history: History) -> Iterator[tuple[float, str, Step]]:
-    """Yield for each record how long it waited while the program got nothing else of that kind done."""
+def pauses(history: History, now: float | None = None) -> Iterator[tuple[float, str, Step]]:
+    """Yield how long each record of the faults waited while the program got no work of that kind done.
+
+    Args:
+        now: count the records that still wait, too.
+    """
     records = history.records.values()
     publishes = [each.published for each in records if each.published is not None]
-    handling = [at for each in records for run in each.runs for at in (run.started, run.finished) if at]
-    for record in records:
-        # A program needs time to start, which is no pause.
-        if record.published is None or record.step is Step.START:
-            continue
-        yield _idle(record.given, record.published, publishes), "publishing", record.step
-        if record.runs:
-            yield _idle(record.published, record.runs[0].started, handling), "consuming", record.step
-
-
-def _idle(begin: float, end: float, progress: list[float]) -> float:
-    return end - max(begin, max((at for at in progress if at < end), default=-math.inf))
+    starts = [run.started for each in records for run in each.runs]
+    for record in (each for each in records if each.step.is_fault):
+        started = record.runs[0].started if record.runs else now
+        for work, begin, end, progress in (
+            ("publishing", record.given, record.published or now, publishes),
+            ("consuming", record.published, started, starts),
+        ):
+            if begin is not None and end is not None:
+                moments = [begin, *sorted(at for at in progress if begin < at < end), end]
+                yield max(later - earlier for earlier, later in pairwise(moments)), work, record.step
 
 
 def _stop(history: History) -> tuple[str, str]:

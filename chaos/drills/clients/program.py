@@ -66,7 +66,7 @@ class Copies:
     async def close(self) -> None:
         """Kill all copies, and the processes that they have started."""
         for process in self._processes:
-            with suppress(ProcessLookupError):
+            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group of zombies.
                 os.killpg(process.pid, signal.SIGKILL)
         self._keeper.keep([])
         for reader in self._readers:

@@ -12,7 +12,7 @@ from pathlib import Path
 import holdfast
 from holdfast.chaos.drills.clients.gateway import Gateway
 from holdfast.chaos.drills.clients.history import History, ProgramError, Record, Step
-from holdfast.chaos.drills.clients.judge import LEASE_SECONDS
+from holdfast.chaos.drills.clients.judge import LEASE_SECONDS, pauses
 from holdfast.chaos.drills.clients.program import Copies
 from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.processes import LocalCluster
@@ -127,7 +127,7 @@ class _Drill:
         return environment
 
     async def _define_group(self, ack_timeout: float) -> None:
-        retry = holdfast.Retry(initial=ack_timeout / 50, multiplier=1)
+        retry = holdfast.Retry(initial=0.1, multiplier=1)
         definition = holdfast.GroupDefinition(
             topics=[_TOPIC], ordering="key", retry=retry, ack_timeout=ack_timeout
         )
@@ -136,7 +136,7 @@ class _Drill:
     async def _start_copy(self, copy: int, environment: dict[str, str]) -> None:
         defined = (await self._bus.group(_GROUP)).definition
         await self.copies.start(environment)
-        self._give("first", copy=copy).step = Step.START
+        self._give("first", copy=copy)
         await self._drain()
         if (await self._bus.group(_GROUP)).definition != defined:
             raise ProgramError("replaced the group's options. Send a definition, and do not call PutGroup")
@@ -145,8 +145,7 @@ class _Drill:
         self._begin(step)
         broker = self._cluster.brokers[node]
         broker.pause()
-        # A longer pause has failed anyway, and the other properties are still to be checked.
-        await self._serve(give_up_after=self._options.max_pause + 2)
+        await self._serve()
         broker.resume()
         await self._drain()
 
@@ -189,13 +188,15 @@ class _Drill:
         self.history.exit_status = await self.copies.stop(slow.runs[0].copy, self._options.patience)
         await self._drain()
 
-    async def _serve(self, give_up_after: float = float("inf")) -> None:
-        """Give records steadily until enough new ones are handled, or none is for so many seconds."""
+    async def _serve(self) -> None:
+        """Give records steadily until enough new ones are handled, or a pause has exceeded its limit."""
         new: list[Record] = []
-        progress = Progress(give_up_after)
         async for _ in self._ticks():
             finished = sum(each.finished is not None for each in new)
-            if finished >= _RECORDS_OF_STEP or progress.has_stalled(finished):
+            waits = [
+                seconds for seconds, _, step in pauses(self.history, time.monotonic()) if step is self.step
+            ]
+            if finished >= _RECORDS_OF_STEP or max(waits, default=0) > self._options.max_pause + 1:
                 return
             if sum(each.published is None for each in new) < 2 and len(new) - finished < 2 * len(_KEYS):
                 new.append(self._give(_KEYS[len(new) // 2 % len(_KEYS)]))
