@@ -1,9 +1,10 @@
-"""Waits until a cluster is founded, or until all its brokers are ready."""
+"""Waits until a cluster is founded, until new brokers answer, or until all brokers are ready."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 
 from holdfast import Client, ClusterHealth
 from holdfast.cli.output.printing import note
@@ -49,6 +50,23 @@ async def wait_until_ready(bus: Client, timeout: float, *, quiet: bool) -> tuple
             note(f"waiting: {missing}")
         told = missing
         await asyncio.sleep(_PAUSE_S)
+
+
+def add_when_up(add: Callable[[], object], timeout: float) -> None:
+    """Repeat a call that adds brokers until they answer the leader, which waits for them in each attempt.
+
+    Raises:
+        FailedPreconditionError: the timeout ended, or the leader has refused a broker.
+    """
+    deadline = time.monotonic() + timeout
+    while True:
+        try:
+            add()
+            return
+        except FailedPreconditionError as error:
+            if "unanswered" not in error.metadata or time.monotonic() >= deadline:
+                raise
+            note(f"waiting: no broker answers at {error.metadata['unanswered']}")
 
 
 async def found_when_up(bus: Client, timeout: float) -> str | None:

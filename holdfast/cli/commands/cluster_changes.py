@@ -90,7 +90,10 @@ def add(
 
     A new broker first copies all data. It starts to vote when that makes the number of voters odd, so add
     brokers in pairs. A broker of another site becomes a standby, and does not vote.
+
+    The command waits up to --timeout for brokers that are still starting.
     """
+    from holdfast.cli.actions.cluster_waiting import add_when_up
     from holdfast.cli.actions.member_checks import still_to_add
 
     wanted = _parse(brokers)
@@ -98,7 +101,7 @@ def add(
         new = still_to_add(_status(bus), wanted)
         with _reporting_progress(bus, adding=new):
             if new:
-                bus.add_brokers(new)
+                add_when_up(lambda: bus.add_brokers(new), timeout)
             for node_id in wanted:
                 note(
                     f"{node_id} "
@@ -122,6 +125,7 @@ def replace(
 
     Start the new broker with `holdfast serve --join` first.
     """
+    from holdfast.cli.actions.cluster_waiting import add_when_up
     from holdfast.cli.actions.member_checks import check_names, still_to_add
     from holdfast.errors import BrokerExistsError
 
@@ -141,7 +145,7 @@ def replace(
             )
         with _reporting_progress(bus, adding=[node_id], removing=[old]):
             if is_new:
-                bus.replace_broker(old, node_id, client=client, peer=peer)
+                add_when_up(lambda: bus.replace_broker(old, node_id, client=client, peer=peer), timeout)
                 note(f"{node_id} was added and is copying all data; {old} is removed when {node_id} votes")
             else:
                 note(f"{node_id} was added in the place of {old} already")

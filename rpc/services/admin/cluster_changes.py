@@ -355,7 +355,9 @@ class MembershipService(Service):
                 except grpc.aio.AioRpcError as error:
                     if loop.time() >= deadline:
                         why = error.details() or error.code().name.lower()
-                        raise FailedPreconditionError(f"no broker answers at {address}: {why}") from None
+                        raise FailedPreconditionError(
+                            f"no broker answers at {address}: {why}", metadata={"unanswered": address}
+                        ) from None
                 await asyncio.sleep(_LOOK_S)
         finally:
             await channel.close(None)

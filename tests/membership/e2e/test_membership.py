@@ -71,8 +71,9 @@ async def test_brokers_that_cannot_be_added(tmp_path: Path) -> None:
                 ("n4", brokers.addresses["n3"], "is n3, not n4"),
                 ("n5", {"client": f"127.0.0.1:{unused}", "peer": "127.0.0.1:1"}, "no broker answers"),
             ):
-                with pytest.raises(FailedPreconditionError, match=why):
+                with pytest.raises(FailedPreconditionError, match=why) as refused:
                     await bus.add_broker(node_id, **addresses)
+                assert ("unanswered" in refused.value.metadata) == (node_id == "n5")
             with pytest.raises(FailedPreconditionError, match="the only broker that votes"):
                 await bus.remove_broker("n1")
             assert voters(await bus.status()) == {"n1"}
