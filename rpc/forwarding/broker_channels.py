@@ -28,6 +28,9 @@ _OPTIONS = (
     ("grpc.enable_http_proxy", 0),
     # Another address of the leader's name is found within a second, not within gRPC's thirty.
     ("grpc.dns_min_time_between_resolutions_ms", 1000),
+    # Despite its name this is the timeout of one attempt to connect. gRPC would wait 20 s at a dead address.
+    ("grpc.min_reconnect_backoff_ms", 2_000),
+    ("grpc.max_reconnect_backoff_ms", 1_000),
 )
 #: How long a broker may take to accept a connection at its port for certificates, and how long it is taken
 #: for one that has none, seconds.
@@ -63,11 +66,15 @@ class SecureChannels:
         #: The files that a channel was made with, or until when a plain one may be used.
         self._made: WeakKeyDictionary[grpc.aio.Channel, Files | float] = WeakKeyDictionary()
 
-    async def __call__(self, address: str) -> grpc.aio.Channel:
-        """Make a channel to the broker whose port for plain text is at this address."""
-        secure = at_port(address, Port.CERTIFICATE)
+    async def __call__(self, address: str, via: str = "") -> grpc.aio.Channel:
+        """Make a channel to the broker whose port for plain text is at this address.
+
+        Args:
+            via: another address of that port, which is dialled instead.
+        """
+        secure = at_port(via or address, Port.CERTIFICATE)
         if not self._only and not await _accepts(Address.parse(secure)):
-            channel = insecure_channel(address)
+            channel = insecure_channel(via or address)
             self._made[channel] = asyncio.get_running_loop().time() + _PLAIN_S
             return channel
         files = self._certificates.current()
@@ -77,6 +84,8 @@ class SecureChannels:
         # nobody who connects. The host is checked then.
         if name is not None and self._certificates.name in dns_names(files.cert):
             options = (*options, ("grpc.ssl_target_name_override", name))
+        elif via:
+            options = (*options, ("grpc.ssl_target_name_override", Address.parse(address).host))
         credentials = grpc.ssl_channel_credentials(files.ca, files.key, files.cert)
         channel = grpc.aio.secure_channel(secure, credentials, options=options)
         self._made[channel] = files

@@ -10,12 +10,8 @@ import grpc
 from holdfast.cluster.results import Progress
 from holdfast.errors import NoLeaderError
 from holdfast.rpc.access.identify import FORWARDED
-from holdfast.rpc.forwarding.broker_channels import (
-    ChannelFactory,
-    SecureChannels,
-    insecure_channel,
-    open_channel,
-)
+from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel, open_channel
+from holdfast.rpc.forwarding.linked_channels import LinkedChannels
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.topology import Topology
 
@@ -50,7 +46,7 @@ class LeaderChannel:
         self._making = asyncio.Lock()
         #: Maps each call to its leader's address and its channel.
         self._calls: dict[Any, tuple[str, grpc.aio.Channel | None]] = {}
-        #: The channels with outdated certificates that still have running calls.
+        #: The channels with an outdated certificate or address that still have running calls.
         self._retired: set[grpc.aio.Channel] = set()
         self._closing: set[asyncio.Task[None]] = set()
 
@@ -64,7 +60,7 @@ class LeaderChannel:
         async with self._making:
             old = self._channel
             if old is not None and self._address == address:
-                if not isinstance(self._connect, SecureChannels) or self._connect.fits(old):
+                if not isinstance(self._connect, LinkedChannels) or self._connect.fits(old, address):
                     return old
                 self._retired.add(old)
             elif old is not None:

@@ -148,6 +148,12 @@ class TcpTransport:
         host, port = self._listener.getsockname()[:2]
         return str(host), int(port)
 
+    def host_of(self, node_id: str) -> str | None:
+        """Return the IP address at the other end of the link to a peer, or None; from any thread."""
+        peer = self._peers.known.get(node_id)
+        link = None if peer is None else peer.link
+        return None if link is None else link.host
+
     def attach(self, greeter: Greeter) -> None:
         self._handshake.greeter = greeter
 

@@ -35,7 +35,8 @@ from holdfast.rpc.access.openid import Issuer, check_issuer
 from holdfast.rpc.access.policy import ADMINISTER
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.features.archive.engine import Archive
-from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
+from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels
+from holdfast.rpc.forwarding.linked_channels import LinkedChannels
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER, Port, at_port
@@ -514,15 +515,17 @@ class Broker:
     def _channels(self) -> ChannelFactory:
         """Return the factory of channels to other brokers."""
         certificates, tls, topology = self._certificates, self.settings.tls, self.topology
+        assert self._transport is not None
+        host_of = self._transport.host_of
         if certificates is None:
-            return insecure_channel
+            return LinkedChannels(None, topology, host_of)
 
         def name_of(address: str) -> str | None:
             found = (node for node in topology.node_ids if topology.client_address(node) == address)
             node_id = next(found, None)
             return None if node_id is None else broker_name(tls, node_id)
 
-        return SecureChannels(certificates, name_of, only=tls.only)
+        return LinkedChannels(SecureChannels(certificates, name_of, only=tls.only), topology, host_of)
 
     def _start_telemetry(self) -> EventSink | None:
         settings = self.settings

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -13,8 +13,9 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.transport import connection
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.failures import rpc_failure
 from holdfast.cluster.state.machine import StateMachine
-from holdfast.errors import DeadlineExceededError
+from holdfast.errors import DeadlineExceededError, UnavailableError
 from holdfast.v1.cluster_pb2 import ClusterStatus
 
 OUTAGE_S = 10.0
@@ -111,3 +112,32 @@ def test_a_follower_stands_in_for_an_unreachable_leader_only_while_it_answers(fr
         assert isinstance(task.exception(), DeadlineExceededError)
     else:
         assert task.result() is follower
+
+
+@pytest.mark.parametrize(("known_term", "seconds"), [(1, 0.4), (2, 1.0)])
+def test_a_follower_stands_in_sooner_for_a_new_leader_that_cannot_be_reached(known_term, seconds):
+    sim = SimCluster(1, seed=1, machine=StateMachine)
+    front = Front(sim)
+
+    async def unary(_, request, timeout):
+        await asyncio.sleep(request.wait_ms / 1000 + 0.001)
+        return ClusterStatus(leader_id="n2", leader_address="n2:7450", term=2)
+
+    follower = Mock(unary=unary)
+    leader = Mock(
+        address="n2:7450",
+        unary=AsyncMock(side_effect=rpc_failure("no route")),
+        explain=AsyncMock(return_value=UnavailableError("no route")),
+    )
+
+    async def search():
+        began = sim.world.now
+        found = BrokerSearch(
+            [leader, follower], lambda _: False, lambda _: [], lambda: 0.0, fallback=bool, term=known_term
+        )
+        return await found.result(5.0), sim.world.now - began
+
+    task = front.process("c").loop.create_task(search())
+    assert sim.run_until(task.done, 6.0)
+    front.close()
+    assert task.result() == (follower, pytest.approx(seconds, abs=0.05))

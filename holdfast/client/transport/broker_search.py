@@ -27,6 +27,8 @@ from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
 _PATIENCE_SECONDS = (4.0, 16.0)
 #: A status call waits this long for an election. A fallback broker is accepted after the same time.
 _WAIT_SECONDS = 1.0
+#: It is accepted after this time if its leader is newly elected, and so alive, but refuses or drops calls.
+_UNREACHED_SECONDS = 0.4
 #: A broker that is down or of an earlier release ends a call at once. The pause before the next call is a
 #: share of the time already searched, within these bounds, so that a short outage's end is noticed quickly.
 _PAUSE_SECONDS = (0.02, 0.25)
@@ -43,6 +45,7 @@ class BrokerSearch:
         fallback: tells which brokers are acceptable if none meets ``wanted``.
         belongs: tells whether the broker that gave a status belongs to the client's cluster.
         starts: the client is starting, so it reports TLS errors instead of waiting for new certificates.
+        term: the newest term that the client knew before the search, if it looks for a leader.
     """
 
     def __init__(
@@ -55,7 +58,11 @@ class BrokerSearch:
         fallback: Condition = lambda _: False,
         belongs: Callable[[Endpoint, ClusterStatus], bool] = lambda *_: True,
         starts: bool = False,
+        term: int | None = None,
     ) -> None:
+        self._term = term
+        #: The addresses at which the last call has failed.
+        self._unreached: set[str] = set()
         self._belongs = belongs
         self._wanted = wanted
         self._learn = learn
@@ -145,7 +152,7 @@ class BrokerSearch:
                     self._answered(endpoint, status)
                     # If the broker's term has no leader yet, wait for an election in that term too.
                     known = status.term if status.leader_id else max(0, status.term - 1)
-                    request = GetStatusRequest(after_term=known, wait_ms=round(_WAIT_SECONDS * 1000))
+                    request = GetStatusRequest(after_term=known, wait_ms=round(self._wait(status) * 1000))
                 else:
                     self._failed(endpoint, endpoint.foreign())
                     request = GetStatusRequest()
@@ -154,6 +161,7 @@ class BrokerSearch:
 
     def _answered(self, endpoint: Endpoint, status: ClusterStatus) -> None:
         self._refusals.pop(endpoint, None)
+        self._unreached.discard(endpoint.address)
         self.ask(self._learn(status))
         now = self._loop.time()
         before, since = self._fallbacks.pop(endpoint, (status, now))
@@ -162,11 +170,17 @@ class BrokerSearch:
         elif self._is_fallback(status):
             since = since if before.term == status.term else now
             self._fallbacks[endpoint] = status, since
-            if now - since >= _WAIT_SECONDS:
+            if now - since >= self._wait(status):
                 self._end(_described(endpoint, status))
+
+    def _wait(self, status: ClusterStatus) -> float:
+        """Return how long to look for the leader that a status names, before a follower is accepted."""
+        is_new = self._term is not None and status.term > self._term
+        return _UNREACHED_SECONDS if is_new and status.leader_address in self._unreached else _WAIT_SECONDS
 
     def _failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
         self._last_failure = error.message
+        self._unreached.add(endpoint.address)
         self._fallbacks.pop(endpoint, None)
         if isinstance(error, UnauthenticatedError | PermissionDeniedError):
             self._refusals[endpoint] = error

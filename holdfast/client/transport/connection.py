@@ -473,6 +473,7 @@ class Connection:
                 self.effects.jitter,
                 fallback=self._knows_leader,
                 belongs=self.belongs,
+                term=self.term,
             )
         search.ask(endpoints)
         return search

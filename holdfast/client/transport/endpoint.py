@@ -144,6 +144,11 @@ class Endpoint:
         """Tell whether there is a channel to the broker."""
         return self._link.is_open
 
+    def reconnect(self) -> None:
+        """Replace a lost connection in the background, so that the next call need not wait for that."""
+        if not FORKS.under_way:
+            self._link.reconnect()
+
     async def disconnect(self, grace: float | None = None) -> None:
         """Close the gRPC channels until the next call. Running calls get ``grace`` seconds."""
         await self._link.close(grace)

@@ -69,6 +69,11 @@ class Link:
             self._close_unused(channel)
         return self._channel
 
+    def reconnect(self) -> None:
+        """Have an open channel that has lost its connection make a new one in the background."""
+        if self._channel is not None:
+            self._channel.grpc.get_state(try_to_connect=True)
+
     def carry(self, channel: Channel, call: Any) -> None:
         """Keep the channel for as long as the call lasts."""
         channel.calls += 1

@@ -1,7 +1,10 @@
-"""Checks a client's connections as soon as its process wakes up.
+"""Checks a client's connections as soon as its process wakes up, and replaces those that brokers have closed.
 
 While a laptop or a serverless function sleeps, routers and brokers may drop its connections unnoticed.
 gRPC's keepalive would find that out only after 15 seconds.
+
+gRPC resolves a name when its connection closes, and dials only at the next call. If the broker has restarted
+at another address, that call would first wait at the former one, just when the client needs a new leader.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ _ANSWER_SECONDS = 1.0
 
 
 async def check_after_sleep(endpoints: Callable[[], list[Endpoint]], wall_us: Callable[[], int]) -> None:
-    """Replace the silent connections after each sleep of the process, until cancelled.
+    """Replace closed connections, and silent ones after each sleep of the process, until cancelled.
 
     Args:
         wall_us: the wall clock, because the monotonic clock stands still while a machine is suspended.
@@ -38,6 +41,8 @@ async def check_after_sleep(endpoints: Callable[[], list[Endpoint]], wall_us: Ca
         slept = (wall_us() - before) / 1_000_000
         if slept > _SLEEP_SECONDS:
             await asyncio.gather(*[_check(each, slept) for each in endpoints() if each.connected])
+        for endpoint in endpoints():
+            endpoint.reconnect()
 
 
 async def _check(endpoint: Endpoint, slept: float) -> None:

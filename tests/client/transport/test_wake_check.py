@@ -11,6 +11,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.transport import wake_check
 from holdfast.client.transport.effects import Effects
 from tests.support.fake_bus import FakeCluster
+from tests.support.waiting import eventually
 
 
 @asynccontextmanager
@@ -59,3 +60,15 @@ async def test_a_connection_that_was_dropped_during_a_sleep_is_replaced(monkeypa
         assert "after this process slept for 36" in caplog.text
         assert client_count("holdfast.client.wake_reconnects") >= 1
         assert cluster.values("t") == [[b"before", b"after"]]
+
+
+async def test_a_connection_that_a_broker_has_closed_is_replaced_before_the_next_call(monkeypatch):
+    monkeypatch.setattr(wake_check, "_TICK_SECONDS", 0.01)
+    async with (
+        FakeCluster() as cluster,
+        router(cluster.nodes[0].address) as (address, connections),
+        Client(address, ClientOptions(discover=False), Effects(look_seconds=3600)),
+    ):
+        (first,) = connections
+        first.transport.abort()
+        await eventually(lambda: len(connections) == 2)
