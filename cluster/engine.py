@@ -315,6 +315,7 @@ class Engine:
             refused_copies=core.newcomers.refused_copies(),
             parent_histories=() if fence else tuple(parent.history for parent in core.succession.parents),
             fence=fence,
+            missing_links=core.roster.missing_links(),
             waits_for_founding=core.rejoin.waits_for_founding,
             transfer_aborted=core.hand_over.is_aborted,
             usage=self._usage,
@@ -371,6 +372,7 @@ class Engine:
             return
         # The successor's catch-up, its candidacy and the vote may each take an election timeout.
         deadline = clock() + min(3 * self._settings.election_min, _HAND_OVER_LIMIT)
+        core.hand_over.is_stopping = True
         core.hand_over.ask("", deadline)
         while core.leader_id in (None, core.node_id) and core.hand_over.successors() and clock() < deadline:
             self.turn(_HAND_OVER_TURN)

@@ -177,6 +177,8 @@ class EngineStatus:
     parent_histories: tuple[bytes, ...] = ()
     #: Why it is fenced after a promotion; empty if it is not.
     fence: str = ""
+    #: The voters that its leader reaches, and to which it has no link.
+    missing_links: tuple[str, ...] = ()
     #: It is empty, knows of no cluster, and may not found one without an operator.
     waits_for_founding: bool = False
     #: This node has given up the transfer of leadership that was requested last.

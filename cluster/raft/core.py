@@ -197,7 +197,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         self._SyncObj__raftLastApplied = self.journal.applied_index
         self.count_voters(self.roster.voters)
         transport.attach(self.greeting)
-        if self.journal.configuration is not None:
+        # An empty node dials every member too, because the others may still resolve its former address.
+        if self.journal.configuration is not None or (self.rejoin.joining and roster.voters):
             transport.set_peers(self.roster.addresses())
         if self.roster.alone:
             # The only voter can elect itself at once, because no other leader can exist.

@@ -56,6 +56,7 @@ class Follower:
         "storage_low",
         "told_commit",
         "trusted",
+        "unlinked",
         "unread",
         "updated_at",
         "updated_bytes",
@@ -136,6 +137,8 @@ class Follower:
         self.storage_low = False
         #: The peer has reported that none of its clients waits for new entries.
         self.unread = False
+        #: The voters to which the peer had no link at its last ack.
+        self.unlinked: tuple[str, ...] = ()
         #: The newest entry that the peer confirmed before it was committed. The fastest voters have the
         #: highest values.
         self.decisive_index = 0

@@ -27,7 +27,7 @@ class Following(RaftParts):
             return
         self.snapshots.heard_append(follower.node_id)
         append = frame.append
-        self.heard_commit = append.commit_index
+        self.heard_commit, self.heard_absent = append.commit_index, tuple(append.absent)
         self.trimming.hear_standby_index(append.standby_index)
         fault = messages.append_fault(append)
         if fault is None and self.cures.refuse_foreign_kinds and messages.has_foreign_kind(append):
@@ -97,6 +97,7 @@ class Following(RaftParts):
             uncounted=self.rejoin.uncounted,
             joining=self.rejoin.joining,
             unread=self.settings.batch_interval > 0 and not self.host.has_readers(),
+            unlinked=self.roster.unlinked(),
         )
         self.outbox.hold(follower.node_id, reply, ack=verdict.success)
 

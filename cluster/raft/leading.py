@@ -47,7 +47,7 @@ class Leading(RaftParts):
             if reply.match_index > commit:
                 follower.decisive_index = reply.match_index
         if reply.success:
-            follower.reached_index = reply.applied_index
+            follower.reached_index, follower.unlinked = reply.applied_index, tuple(reply.unlinked)
             self._acked(follower, reply.match_index, now, counts=counts)
         else:
             self._refused(follower, reply, now)

@@ -50,6 +50,7 @@ class Envelope:
         entries: Sequence[Entry] = (),
         apart: bool = False,
         standby_index: int = 0,
+        absent: Sequence[str] = (),
     ) -> PeerFrame:
         """Build an append frame. With ``apart`` it omits the commands, which are sent separately."""
         frame = PeerFrame(term=term, boot_id=self.boot_id)
@@ -60,6 +61,8 @@ class Envelope:
         body.round = round_number
         if standby_index:
             body.standby_index = standby_index
+        if absent:
+            body.absent.extend(absent)
         add = body.entries.add
         for (kind, data), index, entry_term in entries:
             add(index=index, term=entry_term, command=b"" if apart else data, kind=kind)
@@ -80,6 +83,7 @@ class Envelope:
         joining: bool = False,
         unread: bool = False,
         applied_index: int = 0,
+        unlinked: Sequence[str] = (),
     ) -> PeerFrame:
         return PeerFrame(
             term=term,
@@ -96,6 +100,7 @@ class Envelope:
                 joining=joining,
                 unread=unread,
                 applied_index=applied_index,
+                unlinked=unlinked,
             ),
         )
 

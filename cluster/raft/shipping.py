@@ -56,6 +56,8 @@ class Shipper:
         self._batch_due: float | None = None
         #: The last index of the log at the previous ``ship``.
         self._last = 0
+        #: The voters that this leader did not reach at the last heartbeat.
+        self._absent: list[str] = []
 
     def next_wakeup(self) -> float | None:
         """Return when a commit index or a batch that was held back has to go out."""
@@ -74,6 +76,8 @@ class Shipper:
         last = core.journal.last_index
         commit = core.commit_index
         beat, self.beat = self.beat, False
+        if beat:
+            self._absent = [f.node_id for f in self._roster.voters if not f.connected or core.is_silent(f)]
         since = self._commit_since
         # With batching on, the pacer has already chosen who may wait. The others get the commit index now.
         tell_commit = self._pacer.enabled or (
@@ -212,6 +216,7 @@ class Shipper:
             commit_index=commit,
             round_number=core.round,
             standby_index=self._trimming.announce_standby_index(),
+            absent=self._absent,
             entries=entries,
             apart=apart,
         )
@@ -229,6 +234,7 @@ class Shipper:
             commit_index=commit,
             round_number=core.round,
             standby_index=self._trimming.announce_standby_index(),
+            absent=self._absent,
         )
         if pause_ms:
             frame.append.pause_ms = pause_ms

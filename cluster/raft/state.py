@@ -90,6 +90,8 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     entry_apply_s: float
     #: The commit index that a leader last reported, or 0. It may lie beyond the end of this node's log.
     heard_commit: int = 0
+    #: The voters that a leader last reported as out of its reach.
+    heard_absent: tuple[str, ...] = ()
     #: The current round of heartbeats. Followers echo the number, which shows how recent a reply is.
     round: int = 1
     _heard_leader_at: float

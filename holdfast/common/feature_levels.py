@@ -108,6 +108,8 @@ STORED_LEASES = Feature(7, "storing the leases of Receive needs")
 REDELIVERIES = Feature(7, "stored counts of redeliveries need")
 NEWEST_BATCH = Feature(7, "keeping the newest batch under a size limit needs")
 REVISIONS = Feature(7, "revisions of group definitions need")
+#: Leaders and followers tell each other which voters they do not reach.
+LINK_REPORTS = Feature(7, "reports of missing links need")
 STORED_TOPICS = Feature(7, "storing the topics of members needs")
 #: A leader's first entry holds a random id, by which two versions of one log are told apart.
 LEADERSHIPS = Feature(7, "noticing old snapshots needs")

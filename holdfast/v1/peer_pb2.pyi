@@ -118,7 +118,7 @@ class LogEntry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., command: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
-    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full")
+    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent")
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -127,6 +127,7 @@ class AppendEntries(_message.Message):
     PAUSE_MS_FIELD_NUMBER: _ClassVar[int]
     STANDBY_INDEX_FIELD_NUMBER: _ClassVar[int]
     QUORUM_FULL_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_FIELD_NUMBER: _ClassVar[int]
     prev_index: int
     prev_term: int
     commit_index: int
@@ -135,10 +136,11 @@ class AppendEntries(_message.Message):
     pause_ms: int
     standby_index: int
     quorum_full: bool
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ...) -> None: ...
+    absent: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppendReply(_message.Message):
-    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index")
+    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked")
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +152,7 @@ class AppendReply(_message.Message):
     JOINING_FIELD_NUMBER: _ClassVar[int]
     UNREAD_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    UNLINKED_FIELD_NUMBER: _ClassVar[int]
     success: bool
     match_index: int
     last_index: int
@@ -161,7 +164,8 @@ class AppendReply(_message.Message):
     joining: bool
     unread: bool
     applied_index: int
-    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ...) -> None: ...
+    unlinked: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("pre_vote", "term", "last_index", "last_term", "transfer")

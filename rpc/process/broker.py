@@ -266,11 +266,11 @@ class Broker:
             await self._services.close(_DRAIN_S if self.failed is None else 0.0)
         if self._bridge is not None:
             self._bridge.close()
+        # A leader hands over while its last streams end, because publishes already wait for its successor.
+        stopping = None if self._thread is None else asyncio.create_task(self._thread.stop(_ENGINE_S))
         if self._server is not None:
             await self._server.stop(_STREAMS_S)
-        ended = True
-        if self._thread is not None:
-            ended = await self._thread.stop(_ENGINE_S)
+        ended = stopping is None or await stopping
         if self._telemetry is not None:
             await asyncio.to_thread(self._telemetry.close)
         if not ended:

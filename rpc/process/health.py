@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -12,6 +13,8 @@ from holdfast.cluster.results import EngineStatus, Progress
 from holdfast.common.health_checks import LIVENESS, READINESS
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node.bridge import EngineBridge
+
+logger = logging.getLogger(__name__)
 
 _SERVING = health_pb2.HealthCheckResponse.SERVING
 _NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
@@ -23,16 +26,22 @@ _CATCH_UP_S = 5.0
 
 
 class Readiness:
-    """Decides whether a broker is a voter or a standby, and has caught up.
+    """Decides whether a broker is a voter or a standby, has caught up, and has found the other voters.
 
     A broker has caught up once it has applied all that the cluster had acknowledged when it asked. It asks
     again only after it has lost its leader or its vote, so that load alone makes no broker unready.
+
+    After its start, a broker must once have links to all voters that its leader reaches. Otherwise it could
+    not elect the next leader with them. A link that breaks later does not make the broker unready.
     """
 
     def __init__(self, bridge: EngineBridge, status: Callable[[], EngineStatus]) -> None:
         self._bridge = bridge
         self._status = status
         self._caught_up = False
+        self._has_linked = False
+        #: The voters that the last log line named.
+        self._awaited: tuple[str, ...] = ()
 
     async def check(self) -> bool:
         """Tell whether the broker is ready; this waits while the broker catches up."""
@@ -42,7 +51,20 @@ class Readiness:
                 await self._bridge.wait_applied(await self._bridge.barrier(_CATCH_UP_S), _CATCH_UP_S)
                 self._caught_up = True
         self._caught_up = self._caught_up and self._has_joined_a_leader()
-        return self._caught_up
+        if self._caught_up and not self._has_linked:
+            self._has_linked = self._has_all_links()
+        return self._caught_up and self._has_linked
+
+    def _has_all_links(self) -> bool:
+        missing = self._status().missing_links
+        if missing and missing != self._awaited:
+            self._awaited = missing
+            logger.info(
+                "this broker is ready once it has a link to %s, which the leader reaches. If that takes "
+                "longer than DNS caches names, check the network between these brokers",
+                ", ".join(missing),
+            )
+        return not missing
 
     def _has_joined_a_leader(self) -> bool:
         status = self._status()

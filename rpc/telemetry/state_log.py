@@ -218,7 +218,10 @@ def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
             "Start them, or repair the network between the brokers"
         )
     elif status.joining:
-        start = f" before all others have answered. Start {_names(away)}" if away else " yet"
+        cure = "start what is down, or repair the network"
+        start = (
+            f" before all others have answered. It cannot reach {_names(away)}: {cure}" if away else " yet"
+        )
         what = (
             f"this broker has an empty or old data directory, and may not vote{start}. If its volume is not "
             "mounted, mount it and restart the broker. `holdfast cluster status` shows the next steps"

@@ -14,7 +14,7 @@ from holdfast.rpc.process.health import Readiness
 @pytest.fixture
 def node():
     bridge = SimpleNamespace(closed=False, barrier=AsyncMock(return_value=70), wait_applied=AsyncMock())
-    status = SimpleNamespace(leader_id="n2", joining=False)
+    status = SimpleNamespace(leader_id="n2", joining=False, missing_links=())
     return SimpleNamespace(bridge=bridge, status=status, check=Readiness(bridge, lambda: status).check)
 
 
@@ -34,3 +34,18 @@ async def test_a_broker_that_lost_its_leader_or_vote_has_to_catch_up_again(node,
     setattr(node.status, name, before)
     node.bridge.wait_applied.side_effect = [DeadlineExceededError("behind"), None]
     assert [await node.check() for _ in range(2)] == [False, True]
+
+
+async def test_a_broker_waits_for_its_links_once_and_says_so(node, caplog):
+    caplog.set_level("INFO")
+    node.status.missing_links = ("n3",)
+    assert [await node.check() for _ in range(2)] == [False, False]
+    assert caplog.text.count("is ready once it has a link to n3") == 1
+    node.status.missing_links = ()
+    assert await node.check()
+    node.status.missing_links = ("n3",)
+    assert await node.check()
+    node.status.leader_id = None
+    assert not await node.check()
+    node.status.leader_id = "n2"
+    assert await node.check()

@@ -37,19 +37,61 @@ def test_the_chosen_voter_wins_the_next_term_and_no_publish_fails(size):
     cluster.check_nothing_lost()
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_leader_that_stops_stays_until_its_successor_has_won_the_next_term(seed, monkeypatch):
-    cluster, leader = busy(seed=seed)
+def stop(cluster, leader, monkeypatch):
+    """Stop the leader as SIGTERM does, while a follower forwards records."""
     engine, forwarder = leader.engine, cluster.followers()[0]
-    term, turn = engine.core.term, engine.turn
+    turn = engine.turn
     # The simulator turns an engine without waiting. A wait of the stopping engine lets virtual time pass.
     monkeypatch.setattr(
         engine, "turn", lambda wait: publish_for(cluster, forwarder, wait) if wait else turn(0)
     )
     engine.stop()
     engine.run()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_leader_that_stops_stays_until_its_successor_has_won_the_next_term(seed, monkeypatch):
+    cluster, leader = busy(seed=seed)
+    term = leader.engine.core.term
+    stop(cluster, leader, monkeypatch)
     assert cluster.leader() not in (None, leader)
     assert cluster.leader().engine.core.term == term + 1
+
+
+@pytest.mark.parametrize("restarted", [0, 1])
+def test_a_leader_that_stops_passes_over_the_broker_that_restarted_last(restarted, monkeypatch):
+    cluster, leader = busy()
+    followers = cluster.followers()
+    cluster.restart(followers.pop(restarted).node_id)
+    publish_for(cluster, leader, 0.3)
+    stop(cluster, leader, monkeypatch)
+    assert [cluster.leader()] == followers
+
+
+def isolate(cluster, follower):
+    """Leave a follower only its link to the leader."""
+    for other in cluster.followers():
+        if other is not follower:
+            cluster.network.cut(follower.node_id, other.node_id, notice_after=0)
+    cluster.run_for(0.2)
+
+
+def test_a_leader_stops_at_once_if_no_follower_reaches_a_majority_without_it(monkeypatch):
+    cluster, leader = busy()
+    isolate(cluster, cluster.followers()[0])
+    began = cluster.world.now
+    stop(cluster, leader, monkeypatch)
+    assert (cluster.world.now, cluster.leader()) == (began, leader)
+
+
+@pytest.mark.parametrize(("size", "takes_over"), [(3, True), (5, False)])
+def test_a_follower_that_reaches_only_the_leader_takes_over_if_the_two_are_a_majority(size, takes_over):
+    cluster, leader = busy(size)
+    successor = cluster.followers()[0]
+    isolate(cluster, successor)
+    leader.engine.hand_over(successor.node_id, 5.0)
+    cluster.run_for(0.3)
+    assert cluster.leader() is (successor if takes_over else leader)
 
 
 def test_a_leader_resumes_and_aborts_the_transfer_if_its_successor_does_not_stand():

@@ -73,7 +73,7 @@ def test_a_lost_majority_is_said_at_its_start_and_at_its_end(caplog: pytest.LogC
     ("seen", "text"),
     [
         (status("n2", leader=None), "enough brokers are connected (not n3), but they elect no leader. Look"),
-        (status("n2", leader=None, joining=True), "may not vote before all others have answered. Start n3"),
+        (status("n2", leader=None, joining=True), "before all others have answered. It cannot reach n3"),
         (status("n2", "n3", leader=None, joining=True), "may not vote yet. If its volume is not mounted"),
         (
             replace(

@@ -4,6 +4,9 @@ The leader stops appending, waits until the successor has the whole log, and tel
 election. The leader appends nothing until the term changes, because voters refuse a candidate that lacks
 their newest entry. If a step takes longer than an election timeout, the leader resumes and aborts the
 transfer. A request for any voter gets as many attempts as there are successors.
+
+A successor has links to a majority, in which a leader that stops does not count. That leader prefers the
+voter that has been linked for longest, because cached DNS can hide a restarted broker from clients.
 """
 
 from __future__ import annotations
@@ -11,8 +14,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
+
+#: A leader that stops gives its preferred successor this share of an attempt to get the whole log.
+_HEAD_START = 0.25
 
 
 class _Request(NamedTuple):
@@ -45,6 +52,8 @@ class HandOver:
         #: The request that ``tick`` has last seen, and the number of attempts that began for it.
         self._served, self._attempts = self._request, 0
         self._aborted: _Request | None = None
+        #: This node stops as soon as it has a successor.
+        self.is_stopping = False
 
     def ask(self, node_id: str, deadline: float) -> None:
         """Let a voter lead as soon as it has the whole log; any voter if ``node_id`` is empty."""
@@ -67,8 +76,14 @@ class HandOver:
             voter
             for voter in self._roster.voters
             if voter.connected and voter.trusted and not voter.joining and node_id in ("", voter.node_id)
-            if not self._core.is_silent(voter)
+            if not self._core.is_silent(voter) and self._reaches_majority(voter)
         ]
+
+    def _reaches_majority(self, voter: Follower) -> bool:
+        """Tell whether a voter has reported links to a majority of the voters that keep running."""
+        others = self._roster.voters
+        reached = sum(other.node_id not in voter.unlinked for other in others) + (not self.is_stopping)
+        return quorum.is_majority(reached, len(others) + 1)
 
     def tick(self, now: float) -> None:
         """Take the next step of the requested transfer."""
@@ -99,12 +114,22 @@ class HandOver:
         if self.holds_appends and self._attempt.told is not None:
             # A second candidate would split the votes.
             return self._attempt.told
-        for voter in sorted(self.successors(node_id), key=lambda each: each.node_id == self._failed):
+        for voter in self._candidates(node_id):
             if core.match_index(voter) == core.journal.last_index:
                 core.outbox.send(voter.node_id, core.envelope.timeout_now(core.term))
                 self._hold(told=voter.node_id)
                 return voter.node_id
         return None
+
+    def _candidates(self, node_id: str) -> list[Follower]:
+        """Return the successors that may be told now, the best one first."""
+        core = self._core
+        voters = sorted(self.successors(node_id), key=lambda each: each.node_id == self._failed)
+        if not self.is_stopping:
+            return voters
+        voters.sort(key=lambda each: (each.node_id == self._failed, len(each.unlinked), each.connected_at))
+        left = self._attempt.holds_until - core.clock.monotonic()
+        return voters[:1] if left > (1 - _HEAD_START) * core.settings.election_min else voters
 
     def _hold(self, *, told: str | None) -> None:
         core = self._core

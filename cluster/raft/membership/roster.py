@@ -15,7 +15,11 @@ from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.raft.membership.moves import Moves
 from holdfast.cluster.raft.state import RaftState
+from holdfast.common.feature_levels import LINK_REPORTS
 from holdfast.errors import RemovedError
+
+#: Names that DNS has cached are current again this many seconds after this node started.
+_RESOLVED_WITHIN = 60.0
 
 
 def removed(node_id: str) -> RemovedError:
@@ -39,6 +43,7 @@ class Roster:
     def __init__(self, core: RaftState, founding: Configuration) -> None:
         self._core = core
         self._founding = founding
+        self._started_at = core.clock.monotonic()
         self.moves = Moves(core, founding)
         self.configuration = self.located = founding
         self.voters: tuple[Follower, ...] = ()
@@ -164,6 +169,20 @@ class Roster:
         if self.configuration.level == FIRST:
             return peer.connected and peer.joining and self._core.term > 0
         return peer.connected and peer.forgot
+
+    def unlinked(self) -> list[str]:
+        """List the voters to which this node has no link."""
+        return [voter.node_id for voter in self.voters if not voter.connected]
+
+    def missing_links(self) -> tuple[str, ...]:
+        """Return the voters that the leader reaches and this follower does not; from any thread."""
+        core = self._core
+        leader = core.followers.get(core.leader_id or "")
+        # An older leader names no absent voters, so a voter that stays out of reach counts as absent.
+        is_older = leader is not None and leader.hello.max_level < LINK_REPORTS.level
+        if core.leading or (is_older and core.clock.monotonic() - self._started_at > _RESOLVED_WITHIN):
+            return ()
+        return tuple(node_id for node_id in self.unlinked() if node_id not in core.heard_absent)
 
     def out_of_reach(self, wanted: Configuration) -> list[str]:
         """List the unreachable voters of ``wanted`` if the others are no majority; else nothing.

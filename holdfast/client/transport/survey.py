@@ -123,7 +123,7 @@ class Survey:
                 unready[node.node_id] = "has no leader"
             elif not isinstance(answer, NoAnswer):
                 if answer.status != health_pb2.HealthCheckResponse.SERVING:
-                    unready[node.node_id] = "does not vote or has not caught up"
+                    unready[node.node_id] = "has not caught up, or has not reached all other voters"
             elif answer.code not in (grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED):
                 unready[node.node_id] = "is unreachable"
             elif node.lag is None or node.lag > _LAG_OF_A_BUSY_FOLLOWER:

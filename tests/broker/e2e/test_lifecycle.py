@@ -24,6 +24,7 @@ from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 from tests.support.brokers import Client, error_of, publish_request, single, three
+from tests.support.waiting import eventually
 
 TOPICS = topics_pb2.ListTopicsRequest()
 STATUS = cluster_pb2.GetStatusRequest()
@@ -251,3 +252,19 @@ async def test_telemetry_shows_what_members_do(tmp_path: Path) -> None:
     assert lines["holdfast_group_in_flight"] == "2.0"
     assert lines["holdfast_group_members"] == "1.0"
     assert lines["holdfast_settle_acks_total"] == "1.0"
+
+
+@pytest.mark.slow
+async def test_a_leader_that_stops_hands_over_without_waiting_for_its_streams(tmp_path, monkeypatch):
+    async with three(tmp_path) as (brokers, _):
+        (leader,) = [each for each in brokers if each.engine.status().role == "leader"]
+        others, stop = [each for each in brokers if each is not leader], leader._server.stop
+
+        async def stop_late(grace):
+            try:
+                await eventually(lambda: any(each.engine.status().role == "leader" for each in others))
+            finally:
+                await stop(grace)
+
+        monkeypatch.setattr(leader._server, "stop", stop_late)
+        await leader.stop()
