@@ -13,7 +13,6 @@ from holdfast.chaos.checker.outcome import Outcome
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.client.client import Client
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import is_uncertain
 from holdfast.cluster.state.access_view import read_grants, read_tokens
 from holdfast.cluster.state.audited import AUDIT_TOPIC
@@ -22,20 +21,7 @@ from holdfast.records import decode_batch
 from holdfast.storage import partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.v1 import access_pb2
-
-_ALLOW: Method[access_pb2.AllowRequest, access_pb2.AllowResponse] = Method(
-    "Access", "Allow", access_pb2.AllowResponse
-)
-_DISALLOW: Method[access_pb2.DisallowRequest, access_pb2.DisallowResponse] = Method(
-    "Access", "Disallow", access_pb2.DisallowResponse
-)
-# Not by the client's methods, which draw tokens by chance and read the clock.
-_ADD: Method[access_pb2.AddTokenRequest, access_pb2.AddTokenResponse] = Method(
-    "Access", "AddToken", access_pb2.AddTokenResponse
-)
-_REVOKE: Method[access_pb2.RevokeTokenRequest, access_pb2.RevokeTokenResponse] = Method(
-    "Access", "RevokeToken", access_pb2.RevokeTokenResponse
-)
+from holdfast.v1.methods import Access, Method
 
 #: Grants that each of them gives and takes, over and over.
 _GRANTS = 4
@@ -61,17 +47,18 @@ class Gatekeeper(Actor):
         grant = access_pb2.Grant(identity=self.name, action=access_pb2.ACTION_PUBLISH, pattern=topic)
         what = _named(self.name, "publish", topic)
         if gives:
-            await self._noted(bus, what, True, _ALLOW, access_pb2.AllowRequest(grants=[grant]))
+            await self._noted(bus, what, True, Access.Allow, access_pb2.AllowRequest(grants=[grant]))
         else:
-            await self._noted(bus, what, False, _DISALLOW, access_pb2.DisallowRequest(grants=[grant]))
+            await self._noted(bus, what, False, Access.Disallow, access_pb2.DisallowRequest(grants=[grant]))
 
     async def _pass_token(self, bus: Client) -> None:
         """Add a token; mostly it is revoked at once, whether or not its addition was confirmed."""
         token = "".join(self.rng.choices(_LETTERS, k=12))
+        # The client's own call would draw the token by chance and read the clock.
         request = access_pb2.AddTokenRequest(id=token, secret_hash=self.rng.randbytes(32), identity=self.name)
-        await self._noted(bus, token, True, _ADD, request)
+        await self._noted(bus, token, True, Access.AddToken, request)
         if self.rng.random() < 0.7:
-            await self._noted(bus, token, False, _REVOKE, access_pb2.RevokeTokenRequest(id=token))
+            await self._noted(bus, token, False, Access.RevokeToken, access_pb2.RevokeTokenRequest(id=token))
 
     async def _noted(
         self, bus: Client, what: str, gives: bool, method: Method[Any, Any], request: Message

@@ -18,16 +18,13 @@ from holdfast.chaos.sim.workers import Work, Worker
 from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
 from holdfast.client.client import Client
 from holdfast.client.model.groups import GroupDefinition
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import GroupConflictError, HoldfastError
 from holdfast.v1 import groups_pb2
+from holdfast.v1.methods import Groups
 
 _Note = TypeVar("_Note", Sought, Restored)
 
-_GET_LAG: Method[groups_pb2.GetLagRequest, groups_pb2.GetLagResponse] = Method(
-    "Groups", "GetLag", groups_pb2.GetLagResponse
-)
 #: Seconds one node may take to say how far the group is behind.
 _LAG_TIMEOUT = 0.5
 
@@ -185,7 +182,7 @@ class Operator(Actor):
     async def _lag_of(self, bus: Client, node: str, at: int) -> None:
         request = groups_pb2.GetLagRequest(group=self.work.group)
         try:
-            answer = await bus._connected.endpoints[at].unary(_GET_LAG, request, _LAG_TIMEOUT)
+            answer = await bus._connected.endpoints[at].unary(Groups.GetLag, request, _LAG_TIMEOUT)
         except grpc.aio.AioRpcError:
             return
         for lag in answer.lags:

@@ -20,7 +20,7 @@ from holdfast.client.client import Client
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import BatchAck
 from holdfast.client.publishing.batches import TURNS
-from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
 from holdfast.client.transport.tasks import settle
 from holdfast.common.priorities import parse_priority
@@ -36,6 +36,7 @@ from holdfast.errors import (
 )
 from holdfast.records import Headers, encode_batch, partition_for
 from holdfast.v1 import bus_pb2, topics_pb2
+from holdfast.v1.methods import EventBus, Topics
 
 #: Of one request, unless a single record is larger.
 _REQUEST_BYTES = 2 << 20
@@ -146,7 +147,7 @@ class Appender:
         """Return the topic's number of partitions. The permission to publish is enough for this call."""
         if not self._partitions:
             request = topics_pb2.GetTopicRequest(name=self._topic, to_publish=True)
-            found = await self._connection.call(GET_TOPIC, request, self._timeout)
+            found = await self._connection.call(Topics.GetTopic, request, self._timeout)
             self._partitions = found.partitions
             self._key_seconds = found.limits.idempotency_ttl_ms / 1000
         return self._partitions
@@ -320,7 +321,7 @@ class Appender:
             self._leader = await self._connection.leader(timeout)
         term = self._connection.term
         patience = max(0.001, min(timeout, _TRY_SECONDS))
-        call = asyncio.create_task(self._leader.unary(PUBLISH, request, patience))
+        call = asyncio.create_task(self._leader.unary(EventBus.Publish, request, patience))
         try:
             while True:
                 await asyncio.wait([call], timeout=_SILENCE_SECONDS)

@@ -10,13 +10,13 @@ import pytest
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client.options import ClientOptions
-from holdfast.client.transport import connection
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import rpc_failure
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, UnavailableError
 from holdfast.v1.cluster_pb2 import ClusterStatus
+from holdfast.v1.methods import Cluster
 
 OUTAGE_S = 10.0
 
@@ -29,7 +29,7 @@ def test_a_long_outage_is_no_storm_of_questions_and_ends_soon(monkeypatch: pytes
     unary = Endpoint.unary
 
     def counted(self: Endpoint, method, *rest):  # type: ignore[no-untyped-def]
-        if method is connection.GET_STATUS:
+        if method is Cluster.GetStatus:
             asked.append(sim.world.now)
         return unary(self, method, *rest)
 

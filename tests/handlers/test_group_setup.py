@@ -14,9 +14,9 @@ from holdfast.cli.commands.group import app
 from holdfast.client.handlers.group_changes import differences, updated
 from holdfast.client.handlers.group_setup import GroupSetup, other_topics
 from holdfast.client.model.groups import to_definition
-from holdfast.client.transport.endpoint import PUT_GROUP
 from holdfast.errors import GroupConflictError, PermissionDeniedError
 from holdfast.testing import TestBus
+from holdfast.v1.methods import Groups
 
 
 def handler(topics, **options):
@@ -25,7 +25,7 @@ def handler(topics, **options):
 
 def without_manage(bus):
     async def call(method, *arguments):
-        if method is PUT_GROUP:
+        if method is Groups.PutGroup:
             raise PermissionDeniedError("app may not manage group g")
         return await bus._connected.call(method, *arguments)
 

@@ -10,9 +10,9 @@ import holdfast
 from holdfast import GroupDefinition, Retry, subscriber
 from holdfast.cli.app import app
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import PUT_GROUP
 from holdfast.errors import FailedPreconditionError, GroupConflictError, PermissionDeniedError
 from holdfast.operations.checkup import check_up
+from holdfast.v1.methods import Groups
 from tests.apply.kit import apply, empty_cluster
 from tests.support.sim_stage import play
 
@@ -33,7 +33,7 @@ def before_put(monkeypatch):
     hooks, call, running = [], Connection.call, []
 
     async def hooked(self, method, *given, **named):
-        if method is PUT_GROUP and hooks and not running:
+        if method is Groups.PutGroup and hooks and not running:
             running.append(hooks.pop(0))
             try:
                 await running[0]()

@@ -14,11 +14,11 @@ from holdfast import connect
 from holdfast.cli.actions.member_checks import still_to_remove
 from holdfast.cli.commands import cluster_changes
 from holdfast.cli.output.cluster_health import check_health
-from holdfast.client.transport.endpoint import GET_STATUS
 from holdfast.client.transport.survey import NoAnswer, Survey
 from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
 from holdfast.operations.findings import of_replication
 from holdfast.v1 import cluster_pb2
+from holdfast.v1.methods import Cluster
 
 LEADER, FOLLOWER = 3, 1
 REFUSED = NoAnswer(UnavailableError(""), grpc.StatusCode.UNAVAILABLE, "connection refused")
@@ -41,7 +41,7 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> dict[str, cluster_pb2.ClusterSta
     found: dict[str, cluster_pb2.ClusterStatus] = {}
 
     async def ask(_survey, addresses, method, _request):
-        if method is GET_STATUS:
+        if method is Cluster.GetStatus:
             return {at: found[at.removesuffix(":1")] for at in addresses}
         return dict.fromkeys(addresses, NoAnswer(UnavailableError(""), grpc.StatusCode.NOT_FOUND, ""))
 

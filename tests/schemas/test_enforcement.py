@@ -9,7 +9,6 @@ import msgspec
 import pytest
 
 from holdfast import Ack, GroupDefinition, Nack, Transaction, subscriber
-from holdfast.client.transport.endpoint import PUBLISH, Method
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import (
     FailedPreconditionError,
@@ -23,6 +22,7 @@ from holdfast.rpc.services.publish import schema_check
 from holdfast.schemas.validator import Validator
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2
+from holdfast.v1.methods import EventBus
 
 
 class Order(msgspec.Struct):
@@ -120,18 +120,18 @@ async def test_a_retry_of_a_stored_record_is_acknowledged_under_a_stricter_schem
     sequenced = bus_pb2.PublishRequest(topic="raw", records=records, producer_id=7, partition=0)
     transaction = bus_pb2.TransactRequest(transaction_id=b"t" * 16)
     transaction.appends.add(topic="raw", records=records)
-    transact = Method("EventBus", "Transact", bus_pb2.TransactResponse)
+    transact = EventBus.Transact
     for is_retry in (False, True):
         assert (await bus.publish("raw", BAD, idempotency_key="once")).duplicate == is_retry
-        assert (await bus._connected.call(PUBLISH, sequenced, 5)).acks[0].duplicate == is_retry
+        assert (await bus._connected.call(EventBus.Publish, sequenced, 5)).acks[0].duplicate == is_retry
         assert (await bus._connected.call(transact, transaction, 5)).repeated_call == is_retry
         await bus.set_schema("raw", Order)
     sequenced.base_sequence = 5
     with pytest.raises(SequenceGapError):
-        await bus._connected.call(PUBLISH, sequenced, 5)
+        await bus._connected.call(EventBus.Publish, sequenced, 5)
     sequenced.base_sequence = 1
     with pytest.raises(SchemaError):
-        await bus._connected.call(PUBLISH, sequenced, 5)
+        await bus._connected.call(EventBus.Publish, sequenced, 5)
     assert await read(bus, "raw") == [BAD] * 3
 
 

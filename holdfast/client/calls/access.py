@@ -15,35 +15,13 @@ from holdfast.client.model.access import (
     to_token_info,
 )
 from holdfast.client.model.times import Duration, from_us, moment_us, to_us
-from holdfast.client.transport.endpoint import Method
 from holdfast.common import tokens
 from holdfast.common.identities import ANONYMOUS, Action, check_identity
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import access_pb2
+from holdfast.v1.methods import Access
 
 _T = TypeVar("_T")
-
-_ALLOW: Method[access_pb2.AllowRequest, access_pb2.AllowResponse] = Method(
-    "Access", "Allow", access_pb2.AllowResponse
-)
-_DISALLOW: Method[access_pb2.DisallowRequest, access_pb2.DisallowResponse] = Method(
-    "Access", "Disallow", access_pb2.DisallowResponse
-)
-_GRANTS: Method[access_pb2.ListGrantsRequest, access_pb2.ListGrantsResponse] = Method(
-    "Access", "ListGrants", access_pb2.ListGrantsResponse
-)
-_CHECK: Method[access_pb2.CheckAccessRequest, access_pb2.CheckAccessResponse] = Method(
-    "Access", "CheckAccess", access_pb2.CheckAccessResponse
-)
-_ADD_TOKEN: Method[access_pb2.AddTokenRequest, access_pb2.AddTokenResponse] = Method(
-    "Access", "AddToken", access_pb2.AddTokenResponse
-)
-_TOKENS: Method[access_pb2.ListTokensRequest, access_pb2.ListTokensResponse] = Method(
-    "Access", "ListTokens", access_pb2.ListTokensResponse
-)
-_REVOKE: Method[access_pb2.RevokeTokenRequest, access_pb2.RevokeTokenResponse] = Method(
-    "Access", "RevokeToken", access_pb2.RevokeTokenResponse
-)
 
 
 class AccessCalls(Calls):
@@ -67,7 +45,7 @@ class AccessCalls(Calls):
             FailedPreconditionError: the cluster's feature level is too low for grants.
         """
         grant = _make_grant(identity, action, pattern)
-        await self._connected.call(_ALLOW, access_pb2.AllowRequest(grants=[grant]), timeout)
+        await self._connected.call(Access.Allow, access_pb2.AllowRequest(grants=[grant]), timeout)
 
     async def disallow(
         self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None
@@ -79,12 +57,13 @@ class AccessCalls(Calls):
             HoldfastError: the errors of ``allow``.
         """
         grant = _make_grant(identity, action, pattern)
-        await self._connected.call(_DISALLOW, access_pb2.DisallowRequest(grants=[grant]), timeout)
+        await self._connected.call(Access.Disallow, access_pb2.DisallowRequest(grants=[grant]), timeout)
 
     async def grants(self, identity: str = "", *, timeout: Duration | None = None) -> list[Grant]:
         """List all grants, or those of one identity."""
         request = access_pb2.ListGrantsRequest(identity=identity)
-        return [to_grant(each) for each in (await self._connected.call(_GRANTS, request, timeout)).grants]
+        answer = await self._connected.call(Access.ListGrants, request, timeout)
+        return [to_grant(each) for each in answer.grants]
 
     async def check_access(
         self,
@@ -111,7 +90,7 @@ class AccessCalls(Calls):
             action=access_pb2.ACTION_UNSPECIFIED if action is None else to_action(action),
             resource=resource,
         )
-        answer = await self._connected.call(_CHECK, request, timeout)
+        answer = await self._connected.call(Access.CheckAccess, request, timeout)
         by = to_grant(answer.by) if answer.HasField("by") else None
         return AccessCheck(answer.identity, answer.allowed, by, answer.explanation)
 
@@ -151,13 +130,13 @@ class AccessCalls(Calls):
             expires_at_us=_to_end(expires, from_us(self._effects.wall_us())),
             note=note,
         )
-        await self._connected.call(_ADD_TOKEN, request, timeout)
+        await self._connected.call(Access.AddToken, request, timeout)
         return token
 
     async def tokens(self, identity: str = "", *, timeout: Duration | None = None) -> list[TokenInfo]:
         """List all tokens, or those of one identity, without their secrets."""
         request = access_pb2.ListTokensRequest(identity=identity)
-        answer = await self._connected.call(_TOKENS, request, timeout)
+        answer = await self._connected.call(Access.ListTokens, request, timeout)
         return [to_token_info(each) for each in answer.tokens]
 
     async def revoke_token(self, token_id: str, *, timeout: Duration | None = None) -> None:
@@ -169,7 +148,7 @@ class AccessCalls(Calls):
         Raises:
             InvalidArgumentError: there is no such token.
         """
-        await self._connected.call(_REVOKE, access_pb2.RevokeTokenRequest(id=token_id), timeout)
+        await self._connected.call(Access.RevokeToken, access_pb2.RevokeTokenRequest(id=token_id), timeout)
 
 
 def _make_grant(identity: str, action: str, pattern: str) -> access_pb2.Grant:

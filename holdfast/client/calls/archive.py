@@ -21,34 +21,13 @@ from holdfast.client.model.archive import (
 )
 from holdfast.client.model.inputs import to_key
 from holdfast.client.model.times import Duration, to_wait
-from holdfast.client.transport.endpoint import Method
 from holdfast.errors import FailedPreconditionError
 from holdfast.v1 import archive_pb2 as pb
+from holdfast.v1.methods import Archive
 
 logger = logging.getLogger(__name__)
 
-_SET: Method[pb.SetArchiveRequest, pb.SetArchiveResponse] = Method(
-    "Archive", "SetArchive", pb.SetArchiveResponse
-)
-_STATUS: Method[pb.GetArchiveStatusRequest, pb.ArchiveStatus] = Method(
-    "Archive", "GetArchiveStatus", pb.ArchiveStatus
-)
-_VERIFY: Method[pb.VerifyArchiveRequest, pb.VerifyArchiveResponse] = Method(
-    "Archive", "VerifyArchive", pb.VerifyArchiveResponse
-)
-_LIST_UNKNOWN: Method[pb.ListUnknownObjectsRequest, pb.ListUnknownObjectsResponse] = Method(
-    "Archive", "ListUnknownObjects", pb.ListUnknownObjectsResponse
-)
-_DELETE_UNKNOWN: Method[pb.DeleteUnknownObjectsRequest, pb.DeleteUnknownObjectsResponse] = Method(
-    "Archive", "DeleteUnknownObjects", pb.DeleteUnknownObjectsResponse
-)
 _DELETE_STEP = 50
-_REPAIR: Method[pb.RepairObjectRequest, pb.RepairObjectResponse] = Method(
-    "Archive", "RepairObject", pb.RepairObjectResponse
-)
-_FORGET: Method[pb.ForgetRecordsRequest, pb.ForgetRecordsResponse] = Method(
-    "Archive", "ForgetRecords", pb.ForgetRecordsResponse
-)
 _POLL_S = 0.1
 _MAX_DAMAGE = 1_000
 
@@ -89,7 +68,7 @@ class ArchiveCalls(Calls):
         request = pb.SetArchiveRequest(
             location=to_key(text, "location").decode(), take_over=take_over, lost=lost
         )
-        warnings = tuple((await self._connected.call(_SET, request, timeout)).warnings)
+        warnings = tuple((await self._connected.call(Archive.SetArchive, request, timeout)).warnings)
         for warning in warnings:
             logger.warning("%s", warning)
         until = now() + seconds
@@ -104,14 +83,15 @@ class ArchiveCalls(Calls):
 
     async def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
         """Return what is archived, what waits and what fails. The brokers download nothing for this call."""
-        return from_status(await self._connected.call(_STATUS, pb.GetArchiveStatusRequest(), timeout))
+        answer = await self._connected.call(Archive.GetArchiveStatus, pb.GetArchiveStatusRequest(), timeout)
+        return from_status(answer)
 
     async def unknown_archive_objects(self, *, timeout: Duration | None = None) -> list[str]:
         """List the archive's objects that this cluster does not know, and so never deletes by itself."""
         names: list[str] = []
         while True:
             request = pb.ListUnknownObjectsRequest(after=names[-1] if names else "")
-            page = await self._connected.call(_LIST_UNKNOWN, request, timeout)
+            page = await self._connected.call(Archive.ListUnknownObjects, request, timeout)
             names += page.names
             if not page.more:
                 return names
@@ -131,7 +111,7 @@ class ArchiveCalls(Calls):
         names = [to_key(name, "names").decode() for name in ([names] if isinstance(names, str) else names)]
         for at in range(0, len(names), _DELETE_STEP):
             request = pb.DeleteUnknownObjectsRequest(names=names[at : at + _DELETE_STEP])
-            await self._connected.call(_DELETE_UNKNOWN, request, timeout)
+            await self._connected.call(Archive.DeleteUnknownObjects, request, timeout)
 
     async def verify_archive(
         self,
@@ -161,7 +141,7 @@ class ArchiveCalls(Calls):
         found, total = _Findings(), sum(sizes.values())
         for name in [topic] if topic else list(sizes):
             request = pb.VerifyArchiveRequest(topic=name, without_marker=True)
-            while not (step := await self._connected.call(_VERIFY, request, timeout)).done:
+            while not (step := await self._connected.call(Archive.VerifyArchive, request, timeout)).done:
                 request.partition, request.offset = step.partition, step.offset
                 found.add(name, step)
                 if on_progress is not None:
@@ -194,7 +174,7 @@ class ArchiveCalls(Calls):
             if name := catalog.objects.get(each.number):
                 data = await asyncio.to_thread(catalog.target.read, name)
                 request = pb.RepairObjectRequest(object_number=each.number, data=data)
-                if not (await self._connected.call(_REPAIR, request, timeout)).mismatch:
+                if not (await self._connected.call(Archive.RepairObject, request, timeout)).mismatch:
                     continue
                 logger.warning("%s of the backup is damaged, or belongs to another cluster", name)
             left.append(each)
@@ -224,7 +204,7 @@ class ArchiveCalls(Calls):
                 request.ranges.add(
                     partition=it.partition, start_offset=it.start_offset, end_offset=it.end_offset
                 )
-            answer = await self._connected.call(_FORGET, request, timeout)
+            answer = await self._connected.call(Archive.ForgetRecords, request, timeout)
             gaps += (from_gap(each.topic, gap) for gap in answer.gaps)
         return sorted(gaps)
 

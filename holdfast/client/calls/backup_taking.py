@@ -17,17 +17,15 @@ from holdfast.backup_format.catalog import Catalog, Digest, Point, Segment, orde
 from holdfast.backup_format.objects import ObjectWriter, unlist_damaged
 from holdfast.backup_format.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.common.runs import runs_of
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
 from holdfast.file_stores.port import Target
 from holdfast.v1 import cluster_pb2
+from holdfast.v1.methods import Cluster
 
 logger = logging.getLogger("holdfast.backup.taking")
 
-BACKUP: Method[cluster_pb2.BackupRequest, cluster_pb2.BackupPart] = Method(
-    "Cluster", "Backup", cluster_pb2.BackupPart
-)
 
 #: Tries go on for so long after the last part that arrived.
 _PATIENCE_S = 30.0
@@ -181,7 +179,7 @@ class Taking:
 
         async def ask(endpoint: Endpoint) -> tuple[int, int]:
             try:
-                status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _ASK_S)
+                status = await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), _ASK_S)
             except (grpc.aio.AioRpcError, grpc.aio.UsageError):
                 return (0, 0)
             if not self._connection.belongs(endpoint, status):
@@ -206,7 +204,7 @@ class Taking:
         tables = TableWriter(self._target)
         objects = ObjectWriter(catalog)
         begin = cluster_pb2.BackupBegin()
-        call = endpoint.stream(BACKUP, request)
+        call = endpoint.stream(Cluster.Backup, request)
         try:
             while True:
                 part = await self._next(call, endpoint)

@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.survey import NoAnswer
 from holdfast.errors import (
     BrokerExistsError,
@@ -21,30 +20,10 @@ from holdfast.errors import (
     UnknownBrokerError,
 )
 from holdfast.v1 import cluster_pb2
+from holdfast.v1.methods import Cluster, Method
 
 _T = TypeVar("_T")
 
-_FOUND: Method[cluster_pb2.FoundClusterRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "FoundCluster", cluster_pb2.ChangeClusterResponse
-)
-_ADD: Method[cluster_pb2.AddBrokersRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "AddBrokers", cluster_pb2.ChangeClusterResponse
-)
-_REMOVE: Method[cluster_pb2.RemoveBrokerRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "RemoveBroker", cluster_pb2.ChangeClusterResponse
-)
-_TRANSFER: Method[cluster_pb2.TransferLeadershipRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "TransferLeadership", cluster_pb2.ChangeClusterResponse
-)
-_SWITCH: Method[cluster_pb2.SwitchSiteRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "SwitchSite", cluster_pb2.ChangeClusterResponse
-)
-_RAISE: Method[cluster_pb2.RaiseLevelRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "RaiseLevel", cluster_pb2.ChangeClusterResponse
-)
-_REWIND: Method[cluster_pb2.RewindClockRequest, cluster_pb2.ChangeClusterResponse] = Method(
-    "Cluster", "RewindClock", cluster_pb2.ChangeClusterResponse
-)
 
 #: A broker that hangs must not use up the time for the founding.
 _STATUS_SECONDS = 2.0
@@ -81,7 +60,8 @@ class ClusterCalls(Calls):
             )
         address = next(node.address for node in view.nodes if node.status is not None)
         async with self._survey(timeout) as survey:
-            answer = (await survey.ask([address], _FOUND, cluster_pb2.FoundClusterRequest()))[address]
+            answers = await survey.ask([address], Cluster.FoundCluster, cluster_pb2.FoundClusterRequest())
+        answer = answers[address]
         if not isinstance(answer, NoAnswer):
             return True
         if isinstance(answer.error, NoLeaderError):
@@ -159,7 +139,9 @@ class ClusterCalls(Calls):
         """
         tries = Tries()
         try:
-            await self._change(_REMOVE, cluster_pb2.RemoveBrokerRequest(node_id=node_id), timeout, tries)
+            await self._change(
+                Cluster.RemoveBroker, cluster_pb2.RemoveBrokerRequest(node_id=node_id), timeout, tries
+            )
         except UnknownBrokerError:
             if not tries.uncertain:
                 raise  # else an earlier try has done it
@@ -175,7 +157,7 @@ class ClusterCalls(Calls):
             FailedPreconditionError: the broker does not vote yet.
         """
         request = cluster_pb2.TransferLeadershipRequest(node_id=node_id)
-        return (await self._change(_TRANSFER, request, timeout)).leader_id
+        return (await self._change(Cluster.TransferLeadership, request, timeout)).leader_id
 
     async def switch_site(
         self, site: str, *, allow_fewer: bool = False, timeout: Duration | None = None
@@ -197,7 +179,7 @@ class ClusterCalls(Calls):
         loop, seconds = asyncio.get_running_loop(), to_seconds(timeout, _SWITCH_SECONDS)
         deadline, site = loop.time() + seconds, site.strip().lower()
         request = cluster_pb2.SwitchSiteRequest(site=site, allow_fewer=allow_fewer)
-        begun = await self._change(_SWITCH, request, seconds)
+        begun = await self._change(Cluster.SwitchSite, request, seconds)
         while loop.time() < deadline:
             status = await self._leader_status()
             if status and begun.configuration_index <= status.configuration_index <= status.commit_index:
@@ -222,7 +204,7 @@ class ClusterCalls(Calls):
         Raises:
             FailedPreconditionError: a broker runs an older release, or is unreachable.
         """
-        await self._change(_RAISE, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
+        await self._change(Cluster.RaiseLevel, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
 
     async def rewind_clock(self, *, timeout: Duration | None = None) -> None:
         """Stamp new records with the present time again, after a leader's clock was ahead.
@@ -234,7 +216,7 @@ class ClusterCalls(Calls):
         """
         connection = self._connected
         request = cluster_pb2.RewindClockRequest(now_us=connection.effects.wall_us())
-        await connection.call(_REWIND, request, timeout, try_seconds=_REWIND_SECONDS)
+        await connection.call(Cluster.RewindClock, request, timeout, try_seconds=_REWIND_SECONDS)
 
     async def _leader_status(self) -> cluster_pb2.ClusterStatus | None:
         """Return the leader's status, or None while no leader answers."""
@@ -250,7 +232,9 @@ class ClusterCalls(Calls):
         tries = Tries()
         while True:
             try:
-                await self._change(_ADD, cluster_pb2.AddBrokersRequest(brokers=brokers), timeout, tries)
+                await self._change(
+                    Cluster.AddBrokers, cluster_pb2.AddBrokersRequest(brokers=brokers), timeout, tries
+                )
             except BrokerExistsError as error:
                 if not tries.uncertain:
                     raise

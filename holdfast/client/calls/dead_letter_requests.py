@@ -15,21 +15,11 @@ from google.protobuf.message import Message
 from holdfast.client.model.inputs import Key, to_key
 from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import from_result, is_uncertain
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, UnavailableError
 from holdfast.records import Headers
 from holdfast.v1 import groups_pb2
-
-LIST: Method[groups_pb2.ListDeadLettersRequest, groups_pb2.DeadLetterPage] = Method(
-    "Groups", "ListDeadLetters", groups_pb2.DeadLetterPage
-)
-REDRIVE: Method[groups_pb2.RedriveRequest, groups_pb2.RedriveProgress] = Method(
-    "Groups", "RedriveDeadLetters", groups_pb2.RedriveProgress
-)
-DISCARD: Method[groups_pb2.DiscardRequest, groups_pb2.DiscardProgress] = Method(
-    "Groups", "DiscardDeadLetters", groups_pb2.DiscardProgress
-)
+from holdfast.v1.methods import Groups, Method
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
@@ -166,7 +156,7 @@ async def letters(
         limit=_positive("limit", limit),
         brief=brief,
     )
-    async for page in _stream(connection, timeout, LIST, request):
+    async for page in _stream(connection, timeout, Groups.ListDeadLetters, request):
         for letter in page.letters:
             yield from_message(letter)
 
@@ -196,7 +186,7 @@ async def redrive(
     )
     result = RedriveResult(0, 0, 0, None, False)
     try:
-        async for progress in _stream(connection, timeout, REDRIVE, request):
+        async for progress in _stream(connection, timeout, Groups.RedriveDeadLetters, request):
             result = _redriven(progress)
             if on_progress is not None:
                 on_progress(result)
@@ -224,7 +214,7 @@ async def discard(
     )
     result = DiscardResult(0, 0, False)
     try:
-        async for progress in _stream(connection, timeout, DISCARD, request):
+        async for progress in _stream(connection, timeout, Groups.DiscardDeadLetters, request):
             result = DiscardResult(
                 progress.matched,
                 progress.discarded,

@@ -9,12 +9,10 @@ from holdfast.client.calls.base import Calls
 from holdfast.client.model.erasure import Erased
 from holdfast.client.model.inputs import Key, to_key
 from holdfast.client.model.times import Duration, to_seconds
-from holdfast.client.transport.endpoint import Method
 from holdfast.errors import DeadlineExceededError, InvalidArgumentError
 from holdfast.v1 import erasures_pb2 as pb
+from holdfast.v1.methods import Erasures
 
-_ERASE: Method[pb.EraseRequest, pb.EraseResponse] = Method("Erasures", "Erase", pb.EraseResponse)
-_PREVIEW: Method[pb.EraseRequest, pb.EraseResponse] = Method("Erasures", "PreviewErase", pb.EraseResponse)
 _LONGEST_WAIT_MS = 500
 #: The time that a poll gets although the deadline is nearer.
 _LAST_CALL_S = 1.0
@@ -55,7 +53,7 @@ class EraseCalls(Calls):
         request = erase_request(topics, keys, self._effects.transaction_id())
         now, patience = asyncio.get_running_loop().time, to_seconds(timeout, self.options.timeout)
         deadline, reached = now() + patience, (0, 0)
-        method = _PREVIEW if dry_run else _ERASE
+        method = Erasures.PreviewErase if dry_run else Erasures.Erase
         answer = await self._connected.call(method, request, patience)
         while True:
             if on_progress is not None:

@@ -28,35 +28,14 @@ from holdfast.client.model.inputs import Key, to_idempotency_key, to_whole
 from holdfast.client.model.positions import Place, to_partitions, to_position
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import GET_GROUP, PUT_GROUP, Method
 from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.common.time_window import missed_in_words
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
 from holdfast.v1 import groups_pb2
+from holdfast.v1.methods import Groups
 
 logger = logging.getLogger(__name__)
 
-_LIST_GROUPS: Method[groups_pb2.ListGroupsRequest, groups_pb2.ListGroupsResponse] = Method(
-    "Groups", "ListGroups", groups_pb2.ListGroupsResponse
-)
-_SEEK_GROUP: Method[groups_pb2.SeekGroupRequest, groups_pb2.Group] = Method(
-    "Groups", "SeekGroup", groups_pb2.Group
-)
-_DELETE_GROUP: Method[groups_pb2.DeleteGroupRequest, groups_pb2.DeleteGroupResponse] = Method(
-    "Groups", "DeleteGroup", groups_pb2.DeleteGroupResponse
-)
-_LIST_RETRIES: Method[groups_pb2.ListRetriesRequest, groups_pb2.ListRetriesResponse] = Method(
-    "Groups", "ListRetries", groups_pb2.ListRetriesResponse
-)
-_FIND_RECORD: Method[groups_pb2.FindRecordRequest, groups_pb2.FindRecordResponse] = Method(
-    "Groups", "FindRecord", groups_pb2.FindRecordResponse
-)
-_DIAGNOSE: Method[groups_pb2.DiagnoseGroupRequest, groups_pb2.Diagnosis] = Method(
-    "Groups", "DiagnoseGroup", groups_pb2.Diagnosis
-)
-_RESTORE: Method[groups_pb2.RestoreRequest, groups_pb2.RestoreResponse] = Method(
-    "Groups", "Restore", groups_pb2.RestoreResponse
-)
 
 #: Records one answer of ``retries`` has at most, and one request of ``restore_parked`` names.
 _PAGE = 1_000
@@ -114,7 +93,7 @@ class GroupCalls(Calls):
             UnknownGroupError: the group does not exist.
         """
         request = groups_pb2.GetGroupRequest(name=name)
-        return from_group(await self._connected.call(GET_GROUP, request, timeout))
+        return from_group(await self._connected.call(Groups.GetGroup, request, timeout))
 
     async def groups(self, *, timeout: Duration | None = None) -> list[GroupInfo]:
         """List all groups by name, without their members and partitions.
@@ -126,7 +105,7 @@ class GroupCalls(Calls):
         after = ""
         while True:
             request = groups_pb2.ListGroupsRequest(after=after)
-            answer = await self._connected.call(_LIST_GROUPS, request, timeout)
+            answer = await self._connected.call(Groups.ListGroups, request, timeout)
             found += [from_group(group) for group in answer.groups]
             after = answer.next
             if not after:
@@ -166,7 +145,7 @@ class GroupCalls(Calls):
             partitions=to_partitions(partitions),
             to=to_position(to, "to", self._effects.wall_us()),
         )
-        group = await self._connected.call(_SEEK_GROUP, request, timeout)
+        group = await self._connected.call(Groups.SeekGroup, request, timeout)
         if group.missed:
             logger.warning("group %s: %s", name, missed_in_words(group.missed))
         return from_group(group)
@@ -181,7 +160,7 @@ class GroupCalls(Calls):
         tries = Tries()
         request = groups_pb2.DeleteGroupRequest(name=name)
         try:
-            await self._connected.call(_DELETE_GROUP, request, timeout, tries)
+            await self._connected.call(Groups.DeleteGroup, request, timeout, tries)
         except UnknownGroupError:
             if not tries.uncertain:
                 raise  # else an earlier try has done it
@@ -232,7 +211,7 @@ class GroupCalls(Calls):
         request = groups_pb2.ListRetriesRequest(group=group, parked_only=parked, replay=replay)
         while limit is None or len(found) < limit:
             request.limit = _PAGE if limit is None else min(_PAGE, limit - len(found))
-            answer = await self._connected.call(_LIST_RETRIES, request, timeout)
+            answer = await self._connected.call(Groups.ListRetries, request, timeout)
             found += [from_retry(retry) for retry in answer.retries]
             if not answer.HasField("next"):
                 break
@@ -252,7 +231,7 @@ class GroupCalls(Calls):
             FailedPreconditionError: the cluster runs release 0.2 or earlier.
         """
         request = groups_pb2.DiagnoseGroupRequest(name=name)
-        return from_diagnosis(name, await self._connected.call(_DIAGNOSE, request, timeout))
+        return from_diagnosis(name, await self._connected.call(Groups.DiagnoseGroup, request, timeout))
 
     async def find_record(
         self,
@@ -277,7 +256,7 @@ class GroupCalls(Calls):
         )
         if idempotency_key is not None:
             request.idempotency_key = to_idempotency_key(idempotency_key)
-        return from_found(await self._connected.call(_FIND_RECORD, request, timeout))
+        return from_found(await self._connected.call(Groups.FindRecord, request, timeout))
 
     async def restore_parked(
         self,
@@ -335,7 +314,7 @@ class GroupCalls(Calls):
             name=name, definition=to_definition(definition, self._effects.wall_us()), **conditions
         )
         await check_filter_level(self._connected, request.definition, timeout)
-        return from_group(await self._connected.call(PUT_GROUP, request, timeout))
+        return from_group(await self._connected.call(Groups.PutGroup, request, timeout))
 
     async def _restore(
         self,
@@ -346,7 +325,7 @@ class GroupCalls(Calls):
         timeout: Duration | None,
     ) -> int:
         request = groups_pb2.RestoreRequest(group=group, places=places, discard=discard, replay=replay)
-        answer = await self._connected.call(_RESTORE, request, timeout)
+        answer = await self._connected.call(Groups.Restore, request, timeout)
         if answer.filtered:
             logger.warning(
                 "group %s: its filter has skipped %d of the restored records", group, answer.filtered

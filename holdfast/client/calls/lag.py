@@ -8,12 +8,8 @@ from datetime import datetime
 
 from holdfast.client.model.times import Duration, from_us
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import Method
 from holdfast.v1 import groups_pb2
-
-_GET_LAG: Method[groups_pb2.GetLagRequest, groups_pb2.GetLagResponse] = Method(
-    "Groups", "GetLag", groups_pb2.GetLagResponse
-)
+from holdfast.v1.methods import Groups
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +48,7 @@ async def read_lags(
     """
     request = groups_pb2.GetLagRequest(group=group, linearizable=linearizable)
     while True:
-        answer = await connection.call(_GET_LAG, request, timeout)
+        answer = await connection.call(Groups.GetLag, request, timeout)
         for lag in answer.lags:
             yield PartitionLag(
                 lag.group,

@@ -16,24 +16,11 @@ from holdfast.client.model.monitoring import (
 )
 from holdfast.client.model.times import Duration, Time, moment_us, seconds_of, to_seconds, to_wait
 from holdfast.client.model.types import PartitionDigest
-from holdfast.client.transport.endpoint import GET_DIGEST, Method
 from holdfast.client.transport.survey import NoAnswer
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
-
-_ACTIVITY: Method[pb.GetActivityRequest, pb.GetActivityResponse] = Method(
-    "Monitoring", "GetActivity", pb.GetActivityResponse
-)
-_SUMMARY: Method[pb.GetSummaryRequest, pb.GetSummaryResponse] = Method(
-    "Monitoring", "GetSummary", pb.GetSummaryResponse
-)
-_OUTBOX: Method[pb.ReportOutboxRequest, pb.ReportOutboxResponse] = Method(
-    "Monitoring", "ReportOutbox", pb.ReportOutboxResponse
-)
-_STUCK: Method[pb.ListStuckRecordsRequest, pb.ListStuckRecordsResponse] = Method(
-    "Monitoring", "ListStuckRecords", pb.ListStuckRecordsResponse
-)
+from holdfast.v1.methods import Cluster, Monitoring
 
 
 class MonitoringCalls(Calls):
@@ -92,7 +79,7 @@ class MonitoringCalls(Calls):
                 )
             commits = {node.address: node.status.commit_index for node in nodes if node.status is not None}
             request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=max(commits.values()))
-            answers = await survey.ask(commits, GET_DIGEST, request)
+            answers = await survey.ask(commits, Cluster.GetDigest, request)
         digests = {}
         for node in nodes:
             answer = None if node.status is None else answers[node.address]
@@ -119,7 +106,7 @@ class MonitoringCalls(Calls):
         after_us = 0 if since is None else moment_us(since, "since", self._connected.effects.wall_us())
         request = pb.GetActivityRequest(after_us=after_us)
         async with self._survey(timeout) as survey:
-            answers = await survey.ask_known(_ACTIVITY, request)
+            answers = await survey.ask_known(Monitoring.GetActivity, request)
         by_node = {each.node_id: each for each in answers.values() if not isinstance(each, NoAnswer)}
         return merge_activity([by_node[node_id] for node_id in sorted(by_node)])
 
@@ -143,7 +130,7 @@ class MonitoringCalls(Calls):
             rows=to_whole(rows, "rows"),
             age_seconds=to_wait(age, "age"),
         )
-        await self._connected.call(_OUTBOX, report, timeout)
+        await self._connected.call(Monitoring.ReportOutbox, report, timeout)
 
     async def summary(
         self,
@@ -175,7 +162,7 @@ class MonitoringCalls(Calls):
             skip=to_whole(skip, "skip"),
             limit=to_whole(limit, "limit"),
         )
-        return from_summary(await self._connected.call(_SUMMARY, request, timeout))
+        return from_summary(await self._connected.call(Monitoring.GetSummary, request, timeout))
 
     async def stuck_records(
         self,
@@ -197,4 +184,5 @@ class MonitoringCalls(Calls):
         """
         held_ms = to_whole(round(to_seconds(seconds_of(held_for, "held_for"), 30.0) * 1000), "held_for")
         request = pb.ListStuckRecordsRequest(group=group, limit=to_whole(limit, "limit"), held_ms=held_ms)
-        return list(map(from_stuck_record, (await self._connected.call(_STUCK, request, timeout)).records))
+        answer = await self._connected.call(Monitoring.ListStuckRecords, request, timeout)
+        return list(map(from_stuck_record, answer.records))

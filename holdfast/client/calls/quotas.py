@@ -7,18 +7,8 @@ from dataclasses import dataclass
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.inputs import I64, to_whole
 from holdfast.client.model.times import Duration
-from holdfast.client.transport.endpoint import Method
 from holdfast.v1 import quotas_pb2
-
-_SET: Method[quotas_pb2.SetQuotaRequest, quotas_pb2.SetQuotaResponse] = Method(
-    "Quotas", "SetQuota", quotas_pb2.SetQuotaResponse
-)
-_REMOVE: Method[quotas_pb2.RemoveQuotaRequest, quotas_pb2.RemoveQuotaResponse] = Method(
-    "Quotas", "RemoveQuota", quotas_pb2.RemoveQuotaResponse
-)
-_LIST: Method[quotas_pb2.ListQuotasRequest, quotas_pb2.ListQuotasResponse] = Method(
-    "Quotas", "ListQuotas", quotas_pb2.ListQuotasResponse
-)
+from holdfast.v1.methods import Quotas
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +60,7 @@ class QuotaCalls(Calls):
             requests_per_second=to_whole(requests_per_second, "requests_per_second", I64),
             streams=to_whole(streams, "streams"),
         )
-        await self._connected.call(_SET, quotas_pb2.SetQuotaRequest(quota=quota), timeout)
+        await self._connected.call(Quotas.SetQuota, quotas_pb2.SetQuotaRequest(quota=quota), timeout)
 
     async def remove_quota(self, identity: str, topic: str = "", *, timeout: Duration | None = None) -> None:
         """Remove a quota, if there is one.
@@ -79,11 +69,11 @@ class QuotaCalls(Calls):
             HoldfastError: the errors of ``set_quota``.
         """
         request = quotas_pb2.RemoveQuotaRequest(identity=identity, topic=topic)
-        await self._connected.call(_REMOVE, request, timeout)
+        await self._connected.call(Quotas.RemoveQuota, request, timeout)
 
     async def quotas(self, *, timeout: Duration | None = None) -> list[Quota]:
         """List all quotas, by identity and topic."""
-        answer = await self._connected.call(_LIST, quotas_pb2.ListQuotasRequest(), timeout)
+        answer = await self._connected.call(Quotas.ListQuotas, quotas_pb2.ListQuotasRequest(), timeout)
         return [
             Quota(each.identity, each.topic, each.bytes_per_second, each.requests_per_second, each.streams)
             for each in answer.quotas

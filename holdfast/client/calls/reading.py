@@ -30,20 +30,16 @@ from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import Batch, Payload_co, Record
 from holdfast.client.tables.table import Table, TableClient
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_level
 from holdfast.common.feature_levels import BOOKMARKS
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.arguments import is_merged
 from holdfast.v1 import bus_pb2
+from holdfast.v1.methods import EventBus
 
 if TYPE_CHECKING:
     from typing_extensions import TypeForm
-
-_GET_CUT: Method[bus_pb2.GetCutRequest, bus_pb2.GetCutResponse] = Method(
-    "EventBus", "GetCut", bus_pb2.GetCutResponse
-)
 
 
 _T = TypeVar("_T")
@@ -64,7 +60,7 @@ class ReadingCalls(Calls):
             FailedPreconditionError: the cluster's feature level is too low.
             NoLeaderError: no leader confirms where the log ends.
         """
-        return from_cut((await self._connected.call(_GET_CUT, bus_pb2.GetCutRequest(), timeout)).cut)
+        return from_cut((await self._connected.call(EventBus.GetCut, bus_pb2.GetCutRequest(), timeout)).cut)
 
     def replay(
         self,

@@ -11,22 +11,16 @@ from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import U32, check_count, to_whole
 from holdfast.client.model.received import Nack, ReceivedList, from_received, to_failed, to_ms
 from holdfast.client.model.times import Duration, to_seconds
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import bus_pb2
+from holdfast.v1.methods import EventBus
 
 logger = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-_RECEIVE: Method[bus_pb2.ReceiveRequest, bus_pb2.ReceiveResponse] = Method(
-    "EventBus", "Receive", bus_pb2.ReceiveResponse
-)
-_SETTLE: Method[bus_pb2.SettleRequest, bus_pb2.SettleResponse] = Method(
-    "EventBus", "Settle", bus_pb2.SettleResponse
-)
 
 #: A broker that has not answered this long after the end of the wait is given up for another one.
 _ANSWER_SECONDS = 4.0
@@ -83,20 +77,20 @@ class ReceiveCalls(Calls):
         has_outcomes, settled = bool(outcomes.acks or outcomes.nacks), None
         if has_outcomes and self._ignores_settle:
             # Otherwise the call would wait for records that these outcomes hold back, until their leases end.
-            settled = await self._connected.call(_SETTLE, outcomes, timeout)
+            settled = await self._connected.call(EventBus.Settle, outcomes, timeout)
             outcomes.Clear()
         if has_outcomes or self._ignores_settle is None:
             request.settle.CopyFrom(outcomes)  # Even if it is empty, the answer shows what the broker does.
         waiting = request.wait_ms / 1000
         answer = await self._connected.call(
-            _RECEIVE, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
+            EventBus.Receive, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
         )
         if answer.HasField("notice"):
             logger.warning("group %s: %s", group, answer.notice.text)
         if request.HasField("settle"):
             self._ignores_settle = not answer.HasField("settled")
         if has_outcomes and self._ignores_settle and settled is None:
-            settled = await self._connected.call(_SETTLE, outcomes, timeout)
+            settled = await self._connected.call(EventBus.Settle, outcomes, timeout)
         return ReceivedList(from_received(answer), _refused(answer.settled if settled is None else settled))
 
     async def settle(
@@ -125,7 +119,7 @@ class ReceiveCalls(Calls):
             raise InvalidArgumentError(text, metadata={"field": "extensions"})
         for token, duration in (extensions or {}).items():
             request.extensions.add(token=token, by_ms=to_ms(duration, "extensions"))
-        return _refused(await self._connected.call(_SETTLE, request, timeout))
+        return _refused(await self._connected.call(EventBus.Settle, request, timeout))
 
 
 def _to_settle(acks: Iterable[str], nacks: Iterable[Nack]) -> bus_pb2.SettleRequest:

@@ -11,27 +11,10 @@ from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_posit
 from holdfast.client.model.replays import ReplayInfo, from_replay
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.endpoint import Method
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError, UnknownReplayError
 from holdfast.v1 import replays_pb2 as pb
-
-_START: Method[pb.StartReplayRequest, pb.StartReplayResponse] = Method(
-    "Replays", "StartReplay", pb.StartReplayResponse
-)
-_GET: Method[pb.GetReplayRequest, pb.GetReplayResponse] = Method("Replays", "GetReplay", pb.GetReplayResponse)
-_LIST: Method[pb.ListReplaysRequest, pb.ListReplaysResponse] = Method(
-    "Replays", "ListReplays", pb.ListReplaysResponse
-)
-_PAUSE: Method[pb.PauseReplayRequest, pb.PauseReplayResponse] = Method(
-    "Replays", "PauseReplay", pb.PauseReplayResponse
-)
-_RESUME: Method[pb.ResumeReplayRequest, pb.ResumeReplayResponse] = Method(
-    "Replays", "ResumeReplay", pb.ResumeReplayResponse
-)
-_CANCEL: Method[pb.CancelReplayRequest, pb.CancelReplayResponse] = Method(
-    "Replays", "CancelReplay", pb.CancelReplayResponse
-)
+from holdfast.v1.methods import Replays
 
 
 class NamedReplayCalls(Calls):
@@ -82,7 +65,7 @@ class NamedReplayCalls(Calls):
             time_basis=to_basis(time_basis),
         )
         request = pb.StartReplayRequest(name=to_text(name, "name"), definition=definition)
-        return from_replay((await self._connected.call(_START, request, timeout)).replay)
+        return from_replay((await self._connected.call(Replays.StartReplay, request, timeout)).replay)
 
     async def replay_info(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Return a named replay's state, progress and expected end.
@@ -91,14 +74,14 @@ class NamedReplayCalls(Calls):
             UnknownReplayError: there is no replay of this name.
         """
         request = pb.GetReplayRequest(name=to_text(name, "name"))
-        return from_replay((await self._connected.call(_GET, request, timeout)).replay)
+        return from_replay((await self._connected.call(Replays.GetReplay, request, timeout)).replay)
 
     async def replays(self, group: str | None = None, *, timeout: Duration | None = None) -> list[ReplayInfo]:
         """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
         found: list[ReplayInfo] = []
         request = pb.ListReplaysRequest(group=None if group is None else to_text(group, "group"))
         while True:
-            page = await self._connected.call(_LIST, request, timeout)
+            page = await self._connected.call(Replays.ListReplays, request, timeout)
             found += map(from_replay, page.replays)
             if not page.next:
                 return found
@@ -111,7 +94,7 @@ class NamedReplayCalls(Calls):
             UnknownReplayError: there is no replay of this name.
         """
         request = pb.PauseReplayRequest(name=to_text(name, "name"))
-        return from_replay((await self._connected.call(_PAUSE, request, timeout)).replay)
+        return from_replay((await self._connected.call(Replays.PauseReplay, request, timeout)).replay)
 
     async def resume_replay(
         self, name: str, *, rate: float | None = None, timeout: Duration | None = None
@@ -127,7 +110,7 @@ class NamedReplayCalls(Calls):
         request = pb.ResumeReplayRequest(
             name=to_text(name, "name"), rate=None if rate is None else _rate(rate)
         )
-        return from_replay((await self._connected.call(_RESUME, request, timeout)).replay)
+        return from_replay((await self._connected.call(Replays.ResumeReplay, request, timeout)).replay)
 
     async def cancel_replay(self, name: str, *, timeout: Duration | None = None) -> None:
         """End a named replay and delete it, also one that is done. Running calls finish.
@@ -137,7 +120,7 @@ class NamedReplayCalls(Calls):
         """
         tries, request = Tries(), pb.CancelReplayRequest(name=to_text(name, "name"))
         try:
-            await self._connected.call(_CANCEL, request, timeout, tries)
+            await self._connected.call(Replays.CancelReplay, request, timeout, tries)
         except UnknownReplayError:
             if not tries.uncertain:  # Otherwise an earlier attempt of this call has cancelled it.
                 raise
@@ -146,7 +129,7 @@ class NamedReplayCalls(Calls):
 async def check_replay_exists(connection: Connection, name: str | None, timeout: Duration | None) -> None:
     """Check a replay that a call about a group names. Older brokers would apply the call to live records."""
     if name is not None:
-        await connection.call(_GET, pb.GetReplayRequest(name=to_text(name, "replay")), timeout)
+        await connection.call(Replays.GetReplay, pb.GetReplayRequest(name=to_text(name, "replay")), timeout)
 
 
 def _topics(topics: str | Sequence[str] | None) -> list[str]:

@@ -12,18 +12,15 @@ from holdfast.client.model.groups import RecordPlace, Resolved, RetryingRecord, 
 from holdfast.client.model.monitoring import StuckRecord
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import GET_GROUP, TRANSACT, Method
 from holdfast.common.offset_runs import runs_of
 from holdfast.errors import AlreadySettledError, InvalidArgumentError
 from holdfast.text.places import parse_place
 from holdfast.v1 import bus_pb2, groups_pb2
+from holdfast.v1.methods import EventBus, Groups
 
 _MAX_MORE = 250
 #: A transaction settles up to 4,096 runs of offsets.
 _MAX_SKIPPED = 4_000
-_RESOLVE: Method[groups_pb2.ResolveRecordRequest, groups_pb2.ResolveRecordResponse] = Method(
-    "Groups", "ResolveRecord", groups_pb2.ResolveRecordResponse
-)
 
 
 class ResolvingCalls(Calls):
@@ -95,7 +92,7 @@ class ResolvingCalls(Calls):
             ask = groups_pb2.ResolveRecordRequest(group=group, place=to_place(first), resolution=resolution)
             ask.more_offsets.extend(it[2] for it in places[:_MAX_MORE] if it[:2] == first[:2])
             with suppress(AlreadySettledError):
-                answer = await self._connected.call(_RESOLVE, ask, None)
+                answer = await self._connected.call(Groups.ResolveRecord, ask, None)
                 done += [Resolved(member or None) for member in (answer.member, *answer.more_members)]
                 del places[: len(answer.more_members)]
         return done
@@ -108,7 +105,7 @@ class ResolvingCalls(Calls):
             FencedError: the partition has been sought or has changed its owner meanwhile.
         """
         parts = (
-            await self._connected.call(GET_GROUP, groups_pb2.GetGroupRequest(name=group), None)
+            await self._connected.call(Groups.GetGroup, groups_pb2.GetGroupRequest(name=group), None)
         ).partitions
         fence = next((it.fence for it in parts if (it.topic, it.partition) == (topic, partition)), 0)
         left = iter(offsets)
@@ -117,7 +114,7 @@ class ResolvingCalls(Calls):
             request = bus_pb2.TransactRequest(transaction_id=self._effects.transaction_id())
             places = request.consume.add(group=group).places
             places.add(topic=topic, partition=partition, fence=fence, base=base, runs=runs)
-            await self._connected.call(TRANSACT, request, None)
+            await self._connected.call(EventBus.Transact, request, None)
 
     async def _resolve(
         self,
@@ -139,7 +136,8 @@ class ResolvingCalls(Calls):
         )
         tries = Tries()
         try:
-            return Resolved((await self._connected.call(_RESOLVE, request, timeout, tries)).member or None)
+            answer = await self._connected.call(Groups.ResolveRecord, request, timeout, tries)
+            return Resolved(answer.member or None)
         except AlreadySettledError as error:
             if tries.uncertain:
                 raise AlreadySettledError(

@@ -21,28 +21,15 @@ from holdfast.client.model.positions import Place, to_position
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
 from holdfast.client.model.times import Duration, Time, to_seconds, to_us
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_route_level
 from holdfast.common.time_window import missed_in_words
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import DeadlineExceededError, UnknownRouteError
 from holdfast.v1 import routes_pb2 as pb
+from holdfast.v1.methods import Routes
 
 logger = logging.getLogger(__name__)
 
-_SET: Method[pb.SetRouteRequest, pb.SetRouteResponse] = Method("Routes", "SetRoute", pb.SetRouteResponse)
-_SEEK: Method[pb.SeekRouteRequest, pb.SeekRouteResponse] = Method("Routes", "SeekRoute", pb.SeekRouteResponse)
-_GET: Method[pb.GetRouteRequest, pb.GetRouteResponse] = Method("Routes", "GetRoute", pb.GetRouteResponse)
-_LIST: Method[pb.ListRoutesRequest, pb.ListRoutesResponse] = Method(
-    "Routes", "ListRoutes", pb.ListRoutesResponse
-)
-_DELETE: Method[pb.DeleteRouteRequest, pb.DeleteRouteResponse] = Method(
-    "Routes", "DeleteRoute", pb.DeleteRouteResponse
-)
-_EXPLAIN: Method[pb.ExplainRoutesRequest, pb.ExplainRoutesResponse] = Method(
-    "Routes", "ExplainRoutes", pb.ExplainRoutesResponse
-)
-_TEST: Method[pb.TestRouteRequest, pb.TestRouteResponse] = Method("Routes", "TestRoute", pb.TestRouteResponse)
 
 _MAX_TRIED = 1_000_000
 #: The time that a poll gets although the deadline is nearer.
@@ -89,7 +76,7 @@ class RouteCalls(Calls):
             name, topics, to, where, new_key, start, dead_letter, self._effects.wall_us(), exclude
         )
         await check_route_level(self._connected, request.definition, timeout)
-        answer = await self._connected.call(_SET, request, timeout)
+        answer = await self._connected.call(Routes.SetRoute, request, timeout)
         for warning in answer.warnings:
             logger.warning("route %s: %s", name, warning)
         if answer.existed and not request.start.latest:
@@ -120,7 +107,7 @@ class RouteCalls(Calls):
             to=to_position(to, "to", self._effects.wall_us()),
             request_id=self._effects.producer_id(),
         )
-        answer = await self._connected.call(_SEEK, request, timeout)
+        answer = await self._connected.call(Routes.SeekRoute, request, timeout)
         return _positioned(answer)
 
     async def route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
@@ -130,14 +117,14 @@ class RouteCalls(Calls):
             UnknownRouteError: there is no route of this name.
         """
         request = pb.GetRouteRequest(name=to_text(name, "name"))
-        return from_route((await self._connected.call(_GET, request, timeout)).route)
+        return from_route((await self._connected.call(Routes.GetRoute, request, timeout)).route)
 
     async def routes(self, *, timeout: Duration | None = None) -> list[RouteInfo]:
         """List the routes by name: those for whose target or sources the caller has any grant."""
         found: list[RouteInfo] = []
         request = pb.ListRoutesRequest()
         while True:
-            page = await self._connected.call(_LIST, request, timeout)
+            page = await self._connected.call(Routes.ListRoutes, request, timeout)
             found += map(from_route, page.routes)
             if not page.next:
                 return found
@@ -152,7 +139,7 @@ class RouteCalls(Calls):
         tries = Tries()
         try:
             await self._connected.call(
-                _DELETE, pb.DeleteRouteRequest(name=to_text(name, "name")), timeout, tries
+                Routes.DeleteRoute, pb.DeleteRouteRequest(name=to_text(name, "name")), timeout, tries
             )
         except UnknownRouteError:
             if not tries.uncertain:  # Otherwise an earlier attempt of this call has deleted it.
@@ -168,7 +155,7 @@ class RouteCalls(Calls):
         now = asyncio.get_running_loop().time
         deadline = now() + to_seconds(timeout, self.options.timeout)
         request = pb.GetRouteRequest(name=to_text(name, "name"))
-        route = (await self._connected.call(_GET, request, timeout)).route
+        route = (await self._connected.call(Routes.GetRoute, request, timeout)).route
         ends = {(each.topic, each.partition): each.end_offset for each in route.positions}
         pause = _FIRST_POLL_S
         # The present end bounds the wait, because a source may have been deleted and created again.
@@ -183,7 +170,9 @@ class RouteCalls(Calls):
                 )
             await asyncio.sleep(pause)
             pause = min(2 * pause, _LONGEST_POLL_S)
-            route = (await self._connected.call(_GET, request, max(deadline - now(), _LAST_CALL_S))).route
+            route = (
+                await self._connected.call(Routes.GetRoute, request, max(deadline - now(), _LAST_CALL_S))
+            ).route
         return from_route(route)
 
     async def explain_routes(
@@ -209,7 +198,8 @@ class RouteCalls(Calls):
         request.record.timestamp_us = 0 if timestamp is None else to_us(timestamp)
         for header, content in to_headers(headers) or ():
             request.record.headers.add(name=header, value=content)
-        return list(map(from_verdict, (await self._connected.call(_EXPLAIN, request, timeout)).verdicts))
+        answer = await self._connected.call(Routes.ExplainRoutes, request, timeout)
+        return list(map(from_verdict, answer.verdicts))
 
     async def test_route(
         self,
@@ -234,7 +224,7 @@ class RouteCalls(Calls):
             last=last,
         )
         seconds = to_seconds(timeout, self.options.timeout)
-        answer = await self._connected.call(_TEST, request, seconds, try_seconds=seconds)
+        answer = await self._connected.call(Routes.TestRoute, request, seconds, try_seconds=seconds)
         return RouteTrial(answer.matches, answer.others, answer.errors, tuple(answer.examples))
 
 

@@ -21,7 +21,6 @@ from holdfast.client.model.positions import Place
 from holdfast.client.model.round_trips import IgnoredFields
 from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
 from holdfast.client.model.times import Duration
-from holdfast.client.transport.endpoint import GET_TOPIC, Method
 from holdfast.conditions.deletions import is_deletion
 from holdfast.errors import (
     FailedPreconditionError,
@@ -32,14 +31,10 @@ from holdfast.errors import (
 from holdfast.schemas.documents import to_text
 from holdfast.v1 import schemas_pb2 as pb
 from holdfast.v1 import topics_pb2
+from holdfast.v1.methods import Schemas, Topics
 
 logger = logging.getLogger("holdfast.client.schemas")
 
-_SET: Method[pb.SetSchemaRequest, pb.SchemaInfo] = Method("Schemas", "SetSchema", pb.SchemaInfo)
-_GET: Method[pb.GetSchemaRequest, pb.SchemaInfo] = Method("Schemas", "GetSchema", pb.SchemaInfo)
-_DELETE: Method[pb.DeleteSchemaRequest, pb.DeleteSchemaResponse] = Method(
-    "Schemas", "DeleteSchema", pb.DeleteSchemaResponse
-)
 _MAX_PROBLEMS = 100
 _COUNT_SECONDS = 2.0
 #: Services that start together may each overtake a call once.
@@ -83,7 +78,7 @@ class SchemaCalls(Calls):
                 f"mode is 'enforce' or 'warn', not {mode!r}", metadata={"field": "mode"}
             )
         proposal, latest = Proposal(schema), pb.GetSchemaRequest(topic=topic)
-        info = await self._connected.call(_GET, latest, timeout)
+        info = await self._connected.call(Schemas.GetSchema, latest, timeout)
         for attempt in range(_SET_ATTEMPTS):
             present = info
             plan = proposal.plan(await self._versions(topic, present, proposal.text, timeout), force=force)
@@ -108,7 +103,7 @@ class SchemaCalls(Calls):
                 info = (
                     _preview(present, request)
                     if dry_run
-                    else await self._connected.call(_SET, request, timeout)
+                    else await self._connected.call(Schemas.SetSchema, request, timeout)
                 )
                 break
             except PermissionDeniedError:
@@ -118,7 +113,7 @@ class SchemaCalls(Calls):
                 info.warnings.append("the rules are unchanged, and storing their new text needs `manage`")
                 break
             except FailedPreconditionError:
-                info = await self._connected.call(_GET, latest, timeout)
+                info = await self._connected.call(Schemas.GetSchema, latest, timeout)
                 if info.revision == present.revision or attempt == _SET_ATTEMPTS - 1:
                     raise
         if not info.HasField("schema"):
@@ -139,7 +134,7 @@ class SchemaCalls(Calls):
             UnknownTopicError: there is no such topic.
         """
         request = pb.GetSchemaRequest(topic=topic, version=to_whole(version or 0, "version"))
-        info = await self._connected.call(_GET, request, timeout)
+        info = await self._connected.call(Schemas.GetSchema, request, timeout)
         if not info.HasField("schema"):
             return None
         await self._count_violations(request, info)
@@ -151,7 +146,7 @@ class SchemaCalls(Calls):
         Raises:
             UnknownTopicError: there is no such topic.
         """
-        await self._connected.call(_DELETE, pb.DeleteSchemaRequest(topic=topic), timeout)
+        await self._connected.call(Schemas.DeleteSchema, pb.DeleteSchemaRequest(topic=topic), timeout)
 
     async def check_schema(
         self,
@@ -178,7 +173,7 @@ class SchemaCalls(Calls):
             HoldfastError: the errors of ``replay``.
         """
         if schema is None and decode is None:
-            info = await self._connected.call(_GET, pb.GetSchemaRequest(topic=topic), timeout)
+            info = await self._connected.call(Schemas.GetSchema, pb.GetSchemaRequest(topic=topic), timeout)
             schema = from_schema_info(topic, info).document if info.HasField("schema") else None
         if decode is None and inspect.isroutine(schema):
             decode = schema
@@ -188,7 +183,7 @@ class SchemaCalls(Calls):
             decode = _validating(schema)
         if (decoder := chosen_decoder(schema, decode)) is None:
             raise FailedPreconditionError(f"topic {topic!r} has no schema; name a type to check against")
-        found = await self._connected.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=topic), timeout)
+        found = await self._connected.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=topic), timeout)
         compacted = bool(found.limits.compact_after_ms)
         checked = failed = deletions = 0
         counts, places = Counter[str](), dict[str, tuple[int, int]]()
@@ -223,7 +218,9 @@ class SchemaCalls(Calls):
         try:
             async with self._survey(_COUNT_SECONDS) as survey:
                 nodes = (await survey.status()).nodes
-                answers = await survey.ask([node.address for node in nodes if node.status], _GET, request)
+                answers = await survey.ask(
+                    [node.address for node in nodes if node.status], Schemas.GetSchema, request
+                )
         except UnavailableError as error:
             info.warnings.append(f"only one broker's violations are counted: {error.message}")
             return
@@ -245,7 +242,7 @@ class SchemaCalls(Calls):
         versions = [present.schema]
         while versions[-1].version > 1 and present.schema.document != text:
             request = pb.GetSchemaRequest(topic=topic, version=versions[-1].version - 1)
-            versions.append((await self._connected.call(_GET, request, timeout)).schema)
+            versions.append((await self._connected.call(Schemas.GetSchema, request, timeout)).schema)
         return [each for each in versions if each.version]
 
 

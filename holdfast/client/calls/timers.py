@@ -21,31 +21,10 @@ from holdfast.client.model.timers import (
 from holdfast.client.model.times import Duration, duration_us, to_seconds
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import Method
 from holdfast.errors import InvalidArgumentError, UnknownScheduleError
 from holdfast.v1 import timers_pb2
+from holdfast.v1.methods import Delays, Schedules
 
-_LIST_DELAYED: Method[timers_pb2.ListDelayedRequest, timers_pb2.ListDelayedResponse] = Method(
-    "Delays", "ListDelayed", timers_pb2.ListDelayedResponse
-)
-_SET: Method[timers_pb2.SetScheduleRequest, timers_pb2.ScheduleInfo] = Method(
-    "Schedules", "SetSchedule", timers_pb2.ScheduleInfo
-)
-_GET: Method[timers_pb2.GetScheduleRequest, timers_pb2.ScheduleInfo] = Method(
-    "Schedules", "GetSchedule", timers_pb2.ScheduleInfo
-)
-_LIST: Method[timers_pb2.ListSchedulesRequest, timers_pb2.ListSchedulesResponse] = Method(
-    "Schedules", "ListSchedules", timers_pb2.ListSchedulesResponse
-)
-_PAUSE: Method[timers_pb2.PauseScheduleRequest, timers_pb2.ScheduleInfo] = Method(
-    "Schedules", "PauseSchedule", timers_pb2.ScheduleInfo
-)
-_RUN: Method[timers_pb2.RunScheduleRequest, timers_pb2.RunScheduleResponse] = Method(
-    "Schedules", "RunSchedule", timers_pb2.RunScheduleResponse
-)
-_DELETE: Method[timers_pb2.DeleteScheduleRequest, timers_pb2.DeleteScheduleResponse] = Method(
-    "Schedules", "DeleteSchedule", timers_pb2.DeleteScheduleResponse
-)
 _MAX_RUN_S = 30.0
 
 
@@ -128,7 +107,7 @@ class TimerCalls(Calls):
         found: list[Delayed] = []
         while True:
             request.limit = 0 if limit is None else limit - len(found)
-            page = await self._connected.call(_LIST_DELAYED, request, timeout)
+            page = await self._connected.call(Delays.ListDelayed, request, timeout)
             # Brokers of release 0.4 ignore the name and the key.
             found += [
                 delayed_of(topic, each.name, each.due_at_us, each.record, each.cursor)
@@ -186,7 +165,7 @@ class TimerCalls(Calls):
             missed=rule,
         )
         request = timers_pb2.SetScheduleRequest(schedule=schedule)
-        return schedule_of(await self._connected.call(_SET, request, timeout))
+        return schedule_of(await self._connected.call(Schedules.SetSchedule, request, timeout))
 
     async def schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
         """Describe a schedule.
@@ -195,14 +174,14 @@ class TimerCalls(Calls):
             UnknownScheduleError: the schedule does not exist.
         """
         request = timers_pb2.GetScheduleRequest(name=to_text(name, "name"))
-        return schedule_of(await self._connected.call(_GET, request, timeout))
+        return schedule_of(await self._connected.call(Schedules.GetSchedule, request, timeout))
 
     async def schedules(self, *, timeout: Duration | None = None) -> list[ScheduleInfo]:
         """List the schedules whose topics the caller has any grant on, by name."""
         request = timers_pb2.ListSchedulesRequest()
         found: list[ScheduleInfo] = []
         while True:
-            page = await self._connected.call(_LIST, request, timeout)
+            page = await self._connected.call(Schedules.ListSchedules, request, timeout)
             found += map(schedule_of, page.schedules)
             if not page.next_page:
                 return found
@@ -216,7 +195,7 @@ class TimerCalls(Calls):
             FailedPreconditionError: the cluster is below feature level 5.
         """
         request = timers_pb2.PauseScheduleRequest(name=to_text(name, "name"), paused=True)
-        return schedule_of(await self._connected.call(_PAUSE, request, timeout))
+        return schedule_of(await self._connected.call(Schedules.PauseSchedule, request, timeout))
 
     async def resume_schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
         """Resume a paused schedule at its first tick from now on. The ticks of the pause never fire.
@@ -225,7 +204,7 @@ class TimerCalls(Calls):
             HoldfastError: the errors of ``pause_schedule``.
         """
         request = timers_pb2.PauseScheduleRequest(name=to_text(name, "name"))
-        return schedule_of(await self._connected.call(_PAUSE, request, timeout))
+        return schedule_of(await self._connected.call(Schedules.PauseSchedule, request, timeout))
 
     async def run_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
         """Publish a schedule's record once more, as a delayed record that is due now.
@@ -241,7 +220,9 @@ class TimerCalls(Calls):
         request = timers_pb2.RunScheduleRequest(
             name=to_text(name, "name"), transaction_id=self._effects.transaction_id()
         )
-        await self._connected.call(_RUN, request, min(to_seconds(timeout, self.options.timeout), _MAX_RUN_S))
+        await self._connected.call(
+            Schedules.RunSchedule, request, min(to_seconds(timeout, self.options.timeout), _MAX_RUN_S)
+        )
 
     async def delete_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.
@@ -252,7 +233,7 @@ class TimerCalls(Calls):
         tries = Tries()
         request = timers_pb2.DeleteScheduleRequest(name=to_text(name, "name"))
         try:
-            await self._connected.call(_DELETE, request, timeout, tries)
+            await self._connected.call(Schedules.DeleteSchedule, request, timeout, tries)
         except UnknownScheduleError:
             if not tries.uncertain:  # Otherwise an earlier attempt has deleted it.
                 raise

@@ -20,17 +20,7 @@ from holdfast.client.model.inputs import to_whole
 from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_ms, to_seconds
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.endpoint import (
-    COMPACT_TOPIC,
-    CREATE_TOPIC,
-    DELETE_TOPIC,
-    GET_DIGEST,
-    GET_STATUS,
-    GET_TOPIC,
-    LIST_TOPICS,
-    UPDATE_TOPIC,
-    Endpoint,
-)
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import check_topic_level
 from holdfast.errors import (
     DeadlineExceededError,
@@ -43,6 +33,7 @@ from holdfast.settings import units
 from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.settings.wire import write_setting
 from holdfast.v1 import cluster_pb2, topics_pb2
+from holdfast.v1.methods import Cluster, Topics
 
 logger = logging.getLogger(__name__)
 
@@ -111,7 +102,7 @@ class TopicCalls(Calls):
             if_not_exists=if_not_exists,
         )
         try:
-            created = to_topic_info(await self._connected.call(CREATE_TOPIC, request, timeout, tries))
+            created = to_topic_info(await self._connected.call(Topics.CreateTopic, request, timeout, tries))
         except TopicExistsError:
             if not tries.uncertain:
                 raise
@@ -131,7 +122,7 @@ class TopicCalls(Calls):
             UnknownTopicError: the topic does not exist.
         """
         return to_topic_info(
-            await self._connected.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
+            await self._connected.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=name), timeout)
         )
 
     async def topics(self, *, timeout: Duration | None = None) -> list[TopicInfo]:
@@ -140,7 +131,7 @@ class TopicCalls(Calls):
         Raises:
             HoldfastError: no broker answered in time.
         """
-        answer = await self._connected.call(LIST_TOPICS, topics_pb2.ListTopicsRequest(), timeout)
+        answer = await self._connected.call(Topics.ListTopics, topics_pb2.ListTopicsRequest(), timeout)
         return [to_topic_info(topic) for topic in answer.topics]
 
     async def change_topic(
@@ -177,9 +168,9 @@ class TopicCalls(Calls):
         await check_topic_level(self._connected, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits, unchanged=unnamed)
         # Below feature level 4 brokers replace all limits, so the present values are sent along.
-        present = await self._connected.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
+        present = await self._connected.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=name), timeout)
         FieldMask(paths=unnamed).MergeMessage(present.limits, request.limits, replace_repeated_field=True)
-        updated = to_topic_info(await self._connected.call(UPDATE_TOPIC, request, timeout))
+        updated = to_topic_info(await self._connected.call(Topics.UpdateTopic, request, timeout))
         self._forget(name)
         return updated
 
@@ -212,7 +203,7 @@ class TopicCalls(Calls):
         before = await self.topic(name, timeout=timeout)
         await check_topic_level(self._connected, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits)
-        updated = to_topic_info(await self._connected.call(UPDATE_TOPIC, request, timeout))
+        updated = to_topic_info(await self._connected.call(Topics.UpdateTopic, request, timeout))
         self._forget(name)
         cleared = [
             f"{setting}={getattr(before, setting)!r}"
@@ -259,7 +250,7 @@ class TopicCalls(Calls):
                 raise DeadlineExceededError(
                     f"the compaction of topic {name!r} is still running on the brokers"
                 )
-            answer = await self._connected.call(COMPACT_TOPIC, request, left)
+            answer = await self._connected.call(Topics.CompactTopic, request, left)
             by_term[answer.term] = answer
             removed = sum(each.removed_records for each in by_term.values())
             if on_progress is not None:
@@ -277,7 +268,7 @@ class TopicCalls(Calls):
         tries = Tries()
         request = topics_pb2.DeleteTopicRequest(name=name)
         try:
-            await self._connected.call(DELETE_TOPIC, request, timeout, tries)
+            await self._connected.call(Topics.DeleteTopic, request, timeout, tries)
         except UnknownTopicError:
             if not tries.uncertain:
                 raise  # else an earlier try has done it
@@ -290,7 +281,7 @@ class TopicCalls(Calls):
             HoldfastError: no broker answered in time.
         """
         return to_cluster_info(
-            await self._connected.call(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
+            await self._connected.call(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), timeout)
         )
 
     async def statuses(self, *, timeout: Duration = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
@@ -313,12 +304,14 @@ class TopicCalls(Calls):
             DeadlineExceededError: the index was not reached in time.
         """
         request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=min_applied_index)
-        return to_digests(await self._connected.call(GET_DIGEST, request, timeout))
+        return to_digests(await self._connected.call(Cluster.GetDigest, request, timeout))
 
 
 async def _ask(endpoint: Endpoint, timeout: float) -> ClusterInfo | HoldfastError:
     try:
-        return to_cluster_info(await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout))
+        return to_cluster_info(
+            await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), timeout)
+        )
     except grpc.aio.AioRpcError as failure:
         return await endpoint.explain(failure)
 

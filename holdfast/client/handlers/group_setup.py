@@ -24,7 +24,6 @@ from holdfast.client.model.groups import from_definition
 from holdfast.client.model.routes import RouteInfo
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import GET_GROUP, GET_TOPIC, PUT_GROUP
 from holdfast.client.transport.feature_level import level_of
 from holdfast.common.feature_levels import MEMBER_TOPICS
 from holdfast.common.redefining import retry_if_redefined
@@ -42,6 +41,7 @@ from holdfast.errors import (
 )
 from holdfast.v1 import groups_pb2, topics_pb2
 from holdfast.v1.bus_pb2 import GroupDefinition
+from holdfast.v1.methods import Groups, Topics
 
 logger = logging.getLogger(__name__)
 
@@ -153,7 +153,7 @@ class GroupSetup:
         )
         for name in (*sources, topic):
             try:
-                await connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name))
+                await connection.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=name))
             except (UnknownTopicError, PermissionDeniedError, UnauthenticatedError):
                 self._warn_of(name)
                 break
@@ -162,7 +162,7 @@ class GroupSetup:
 
     async def _has_other_filter(self, connection: Connection) -> bool:
         try:
-            group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+            group = await connection.call(Groups.GetGroup, groups_pb2.GetGroupRequest(name=self._group))
         except HoldfastError:
             return False  # The next join creates a deleted group again, or reports the error.
         return group.definition.where != self._wanted.where
@@ -170,7 +170,7 @@ class GroupSetup:
     async def _wrong_end(self, connection: Connection, wanted: GroupDefinition) -> str:
         """Return why the handler must wait, if its group reads the other topic of a repartitioning."""
         request = groups_pb2.GetGroupRequest(name=self._group)
-        has = (await connection.call(GET_GROUP, request)).definition
+        has = (await connection.call(Groups.GetGroup, request)).definition
         before, after = from_definition(has), from_definition(updated(has, wanted))
         for route in await routes_around(after, self._routes):
             if not is_repartitioning(route.name) or not route.topics:
@@ -209,7 +209,7 @@ class GroupSetup:
     async def _define(self, connection: Connection) -> None:
         self.creates_by_joining = False  # Somebody else may have created the group since the last refusal.
         try:
-            group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+            group = await connection.call(Groups.GetGroup, groups_pb2.GetGroupRequest(name=self._group))
         except UnknownGroupError:
             group = groups_pb2.Group()
         whole = await self._with_peers(connection, group.definition)
@@ -238,7 +238,7 @@ class GroupSetup:
         request = groups_pb2.PutGroupRequest(name=self._group, definition=whole, create_only=True)
         try:
             try:
-                await connection.call(PUT_GROUP, request)
+                await connection.call(Groups.PutGroup, request)
             except (PermissionDeniedError, UnauthenticatedError):
                 if len(self._peers) < 2:
                     raise
@@ -249,7 +249,7 @@ class GroupSetup:
             self.creates_by_joining = True
         except GroupConflictError:
             # Somebody else has created the group since it was read.
-            group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+            group = await connection.call(Groups.GetGroup, groups_pb2.GetGroupRequest(name=self._group))
             await self._update(connection, group, whole)
         else:
             await self._on_created()
@@ -274,7 +274,7 @@ class GroupSetup:
         described = ", ".join(map(str, changes))
         request = groups_pb2.PutGroupRequest(name=self._group, definition=new, replaces=group.revision)
         try:
-            await connection.call(PUT_GROUP, request)
+            await connection.call(Groups.PutGroup, request)
         except (PermissionDeniedError, UnauthenticatedError) as denied:
             why = f"this worker lacks a grant ({denied}). An administrator can run: {command}"
             if sources:
@@ -308,7 +308,7 @@ class GroupSetup:
 
 async def _is_missing(connection: Connection, topic: str) -> bool:
     try:
-        await connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=topic))
+        await connection.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=topic))
     except HoldfastError as error:
         return isinstance(error, UnknownTopicError)  # The next join reports any other error.
     return False

@@ -27,7 +27,6 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.endpoint import PUBLISH
 from holdfast.client.transport.tasks import settle
 from holdfast.errors import (
     ClosedError,
@@ -44,6 +43,7 @@ from holdfast.errors import (
 )
 from holdfast.records import Headers
 from holdfast.v1 import bus_pb2, records_pb2
+from holdfast.v1.methods import EventBus
 
 #: Brokers take no more of them in one call.
 MAX_RECORDS = 1000
@@ -389,7 +389,7 @@ class KeyedProducer:
         while True:
             began = self._loop.time()
             try:
-                return await self._connection.attempt(PUBLISH, request, until - began, tries)
+                return await self._connection.attempt(EventBus.Publish, request, until - began, tries)
             except HoldfastError as failed:
                 error = failed
             if not error.retriable and not isinstance(error, InternalError):

@@ -10,9 +10,9 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.pauses import Pauses
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import GET_TOPIC
 from holdfast.common.priorities import Priority, parse_priority
 from holdfast.v1 import topics_pb2
+from holdfast.v1.methods import Topics
 
 _OWN_LANE = (Priority.CRITICAL, Priority.BULK)
 _COUNT_SECONDS = 0.02
@@ -88,7 +88,7 @@ class Lanes:
     async def look_up(self, topic: str, timeout: float) -> topics_pb2.Topic:
         """Fetch and cache a topic's metadata, or raise the brokers' error."""
         request = topics_pb2.GetTopicRequest(name=topic, to_publish=True)
-        found = self.topics[topic] = await self._connection.call(GET_TOPIC, request, timeout)
+        found = self.topics[topic] = await self._connection.call(Topics.GetTopic, request, timeout)
         return found
 
     def assign(self, topic: str, priority: int) -> None:

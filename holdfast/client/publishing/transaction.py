@@ -24,7 +24,6 @@ from holdfast.client.model.times import Duration, Time, duration_us, to_us
 from holdfast.client.model.types import Ack, Record
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.endpoint import TRANSACT, Method
 from holdfast.common.offset_runs import runs_of
 from holdfast.common.trace_context import sampled_context
 from holdfast.errors import (
@@ -45,11 +44,7 @@ from holdfast.errors import (
 from holdfast.text.arguments import parsing
 from holdfast.text.positions import parse_due
 from holdfast.v1 import bus_pb2
-
-#: ``TRANSACT`` under a name that older brokers do not know: they would ignore the delays in silence.
-TRANSACT_DELAYS: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
-    "Delays", "Transact", bus_pb2.TransactResponse
-)
+from holdfast.v1.methods import Delays, EventBus
 
 #: What brokers take in one transaction, in bytes of keys, values and headers.
 MAX_BYTES = 16 << 20
@@ -401,7 +396,8 @@ class Transaction:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout
         backoff = self._connection.backoff()
-        method = TRANSACT_DELAYS if self._request.delays else TRANSACT
+        # Older brokers would silently ignore the delays, so these use a method that such brokers lack.
+        method = Delays.Transact if self._request.delays else EventBus.Transact
         unknown_since: float | None = None
         while True:
             self._check_history()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 
 import grpc
 
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.tasks import cancel
 from holdfast.errors import (
     ClosedError,
@@ -22,6 +22,7 @@ from holdfast.errors import (
     UnauthenticatedError,
 )
 from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
+from holdfast.v1.methods import Cluster
 
 #: The first and the longest timeout of a status call. The timeout doubles whenever it expires.
 _PATIENCE_SECONDS = (4.0, 16.0)
@@ -136,7 +137,7 @@ class BrokerSearch:
             asked = self._loop.time()
             pause = max(least_pause, _PAUSE_SHARE * (asked - self._began))
             try:
-                status = await endpoint.unary(GET_STATUS, request, patience + request.wait_ms / 1000)
+                status = await endpoint.unary(Cluster.GetStatus, request, patience + request.wait_ms / 1000)
             except grpc.aio.AioRpcError as failure:
                 if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                     patience = min(2 * patience, most_patience)

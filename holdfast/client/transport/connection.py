@@ -21,7 +21,7 @@ from holdfast.client.transport.broker_search import BrokerSearch, Condition
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.effects import REAL, Effects
-from holdfast.client.transport.endpoint import GET_STATUS, TRANSACT, Endpoint, Method
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import is_uncertain, said_by_broker
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
@@ -49,6 +49,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.v1 import bus_pb2, cluster_pb2
+from holdfast.v1.methods import Cluster, EventBus, Method
 
 logger = logging.getLogger(__name__)
 
@@ -312,7 +313,7 @@ class Connection:
         try:
             if not endpoint.verified:
                 timeout = await self.verify(endpoint, timeout)
-            if isinstance(request, bus_pb2.TransactRequest) and method.path == TRANSACT.path:
+            if isinstance(request, bus_pb2.TransactRequest) and method.path == EventBus.Transact.path:
                 response = cast(_Response, await self._shared.send(endpoint, request, timeout))
             else:
                 response = await endpoint.unary(method, request, timeout)
@@ -543,7 +544,7 @@ class Connection:
                 endpoint = self.after(endpoint)  # A follower knows the members too, and is less busy.
             informed = False
             try:
-                status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _TRY_SECONDS)
+                status = await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), _TRY_SECONDS)
             except grpc.aio.AioRpcError as failure:
                 self.failed(endpoint, await endpoint.explain(failure))
                 continue
@@ -612,7 +613,7 @@ class Connection:
             grpc.aio.AioRpcError: it gave no status.
         """
         deadline, changes = _loop_time() + timeout, self.history.changes
-        status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
+        status = await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), timeout)
         # If the history has changed, the caller must check again whether its request is still valid.
         if not self.belongs(endpoint, status) or not endpoint.verified or changes != self.history.changes:
             raise endpoint.foreign()

@@ -1,4 +1,4 @@
-"""Declares the gRPC methods, and calls them on one broker."""
+"""Calls gRPC methods on one broker."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
 import grpc
@@ -21,7 +21,8 @@ from holdfast.client.transport.stored import ReplayMessage, parse_replay
 from holdfast.client.transport.trust import TrustCheck, explain_refusal, is_about_trust
 from holdfast.client.transport.unary import response_of
 from holdfast.errors import HistoryChangedError, HoldfastError, UnauthenticatedError, UnavailableError
-from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, topics_pb2
+from holdfast.v1 import bus_pb2
+from holdfast.v1.methods import Method
 
 #: These messages explain calls that failed although the broker works.
 _RECONNECTS = "the client reconnects, because the process forks or has slept"
@@ -35,54 +36,6 @@ _FROZEN = (
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
-
-
-class Method(Generic[_Request, _Response]):
-    """Describes a gRPC method that takes one request."""
-
-    def __init__(
-        self, service: str, name: str, response: type[_Response], package: str = "holdfast.v1"
-    ) -> None:
-        self.path = f"/{package}.{service}/{name}"
-        self.response = response
-
-
-GET_STATUS: Method[cluster_pb2.GetStatusRequest, cluster_pb2.ClusterStatus] = Method(
-    "Cluster", "GetStatus", cluster_pb2.ClusterStatus
-)
-GET_DIGEST: Method[cluster_pb2.GetDigestRequest, cluster_pb2.GetDigestResponse] = Method(
-    "Cluster", "GetDigest", cluster_pb2.GetDigestResponse
-)
-CREATE_TOPIC: Method[topics_pb2.CreateTopicRequest, topics_pb2.Topic] = Method(
-    "Topics", "CreateTopic", topics_pb2.Topic
-)
-GET_TOPIC: Method[topics_pb2.GetTopicRequest, topics_pb2.Topic] = Method(
-    "Topics", "GetTopic", topics_pb2.Topic
-)
-LIST_TOPICS: Method[topics_pb2.ListTopicsRequest, topics_pb2.ListTopicsResponse] = Method(
-    "Topics", "ListTopics", topics_pb2.ListTopicsResponse
-)
-UPDATE_TOPIC: Method[topics_pb2.UpdateTopicRequest, topics_pb2.Topic] = Method(
-    "Topics", "UpdateTopic", topics_pb2.Topic
-)
-PUT_GROUP: Method[groups_pb2.PutGroupRequest, groups_pb2.Group] = Method(
-    "Groups", "PutGroup", groups_pb2.Group
-)
-GET_GROUP: Method[groups_pb2.GetGroupRequest, groups_pb2.Group] = Method(
-    "Groups", "GetGroup", groups_pb2.Group
-)
-PUBLISH: Method[bus_pb2.PublishRequest, bus_pb2.PublishResponse] = Method(
-    "EventBus", "Publish", bus_pb2.PublishResponse
-)
-TRANSACT: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
-    "EventBus", "Transact", bus_pb2.TransactResponse
-)
-COMPACT_TOPIC: Method[topics_pb2.CompactTopicRequest, topics_pb2.CompactTopicResponse] = Method(
-    "Topics", "CompactTopic", topics_pb2.CompactTopicResponse
-)
-DELETE_TOPIC: Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicResponse] = Method(
-    "Topics", "DeleteTopic", topics_pb2.DeleteTopicResponse
-)
 
 
 class ReplayCall:

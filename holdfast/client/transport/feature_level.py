@@ -7,13 +7,13 @@ from collections.abc import Iterable
 
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import GET_STATUS
 from holdfast.common.feature_levels import CUTS, FILTERS, ROUTE_EXCLUSIONS, Feature
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.settings.wire import read_field
 from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
+from holdfast.v1.methods import Cluster
 
 #: The client polls this often, at this interval, because a new cluster reaches its level within moments.
 _LOOKS = 30
@@ -57,7 +57,7 @@ async def check_level(connection: Connection, features: Iterable[Feature], timeo
 async def level_of(connection: Connection, timeout: Duration | None, needed: int) -> int:
     """Return the cluster's feature level, after a short wait if it may be about to reach ``needed``."""
     for _ in range(_LOOKS):
-        status = await connection.call(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
+        status = await connection.call(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), timeout)
         if status.level >= needed or status.highest_level < needed:
             break
         await asyncio.sleep(_PAUSE_S)

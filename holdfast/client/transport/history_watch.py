@@ -13,10 +13,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import grpc
 
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.history import KnownHistory
 from holdfast.client.transport.tasks import cancel
 from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
+from holdfast.v1.methods import Cluster
 
 #: A given broker that does not answer within this time counts as gone.
 _ANSWER_SECONDS = 2.0
@@ -83,6 +84,6 @@ class HistoryWatch:
 
 async def _status_of(endpoint: Endpoint) -> ClusterStatus | None:
     try:
-        return await endpoint.unary(GET_STATUS, GetStatusRequest(), _ANSWER_SECONDS)
+        return await endpoint.unary(Cluster.GetStatus, GetStatusRequest(), _ANSWER_SECONDS)
     except (grpc.aio.AioRpcError, grpc.aio.UsageError):
         return None

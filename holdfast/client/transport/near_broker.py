@@ -9,9 +9,10 @@ from collections.abc import Callable
 import grpc
 
 from holdfast.client.telemetry.metrics import client_metrics
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.tasks import cancel
 from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
+from holdfast.v1.methods import Cluster
 
 logger = logging.getLogger(__name__)
 
@@ -99,7 +100,7 @@ class NearBroker:
 
     async def _ask(self, endpoint: Endpoint) -> None:
         try:
-            status = await endpoint.unary(GET_STATUS, GetStatusRequest(), _ANSWER_SECONDS)
+            status = await endpoint.unary(Cluster.GetStatus, GetStatusRequest(), _ANSWER_SECONDS)
         except (grpc.aio.AioRpcError, grpc.aio.UsageError):
             return
         # A broker that knows no leader, or that still catches up, may lack recent records.

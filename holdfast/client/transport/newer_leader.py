@@ -8,10 +8,11 @@ from collections.abc import Callable
 import grpc
 
 from holdfast.client.transport.election_watch import ElectionWatch
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.single_flight import SharedLook
 from holdfast.client.transport.tasks import cancel
 from holdfast.v1 import cluster_pb2
+from holdfast.v1.methods import Cluster
 
 _PROBE_SECONDS = 0.5
 #: A status call waits for an election for up to so long.
@@ -54,7 +55,7 @@ class NewerLeader:
         """Ask a broker whether it leads in a later term; it may wait so many seconds for an election."""
         request = cluster_pb2.GetStatusRequest(after_term=than, wait_ms=round(wait * 1000))
         try:
-            status = await endpoint.unary(GET_STATUS, request, wait + _PROBE_SECONDS)
+            status = await endpoint.unary(Cluster.GetStatus, request, wait + _PROBE_SECONDS)
         except (grpc.aio.AioRpcError, grpc.aio.UsageError):
             return False
         if not self._accept(endpoint, status):

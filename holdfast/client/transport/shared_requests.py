@@ -8,16 +8,14 @@ from typing import NamedTuple
 
 import grpc
 
-from holdfast.client.transport.endpoint import TRANSACT, Endpoint, Method
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import failure_of, rpc_failure
 from holdfast.client.transport.history import KnownHistory
 from holdfast.common.alarm import Alarm
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
+from holdfast.v1.methods import EventBus
 
-_TRANSACT_MANY: Method[bus_pb2.TransactManyRequest, bus_pb2.TransactManyResponse] = Method(
-    "EventBus", "TransactMany", bus_pb2.TransactManyResponse
-)
 #: Together these keep a request near 1 MiB. A larger transaction goes alone, so that it delays no small one.
 _MAX_TRANSACTIONS = 64
 _MAX_TRANSACTION_BYTES = 16 << 10
@@ -57,7 +55,7 @@ class SharedRequests:
         """Try a transaction once, and raise what ``Endpoint.unary`` raises."""
         loop = asyncio.get_running_loop()
         if loop.time() < self._alone_until or request.ByteSize() > _MAX_TRANSACTION_BYTES:
-            return await endpoint.unary(TRANSACT, request, timeout)
+            return await endpoint.unary(EventBus.Transact, request, timeout)
         own, changes = _Try(request, loop.time() + timeout, loop.create_future()), self._history.changes
         self._under_way += 1
         try:
@@ -76,7 +74,7 @@ class SharedRequests:
                 raise endpoint.foreign()
             if endpoint.closed:
                 raise UnavailableError(f"the connection to broker {endpoint.address} was closed; retry")
-            return await endpoint.unary(TRANSACT, request, max(own.deadline - loop.time(), 0.001))
+            return await endpoint.unary(EventBus.Transact, request, max(own.deadline - loop.time(), 0.001))
         except TimeoutError:
             raise rpc_failure("Deadline Exceeded", grpc.StatusCode.DEADLINE_EXCEEDED) from None
         finally:
@@ -101,7 +99,9 @@ class SharedRequests:
                 left_ms = max(int((each.deadline - now) * 1000), 1)
                 request.transactions.add(request=each.request, timeout_ms=left_ms)
             try:
-                task = asyncio.create_task(self._receive(endpoint.stream(_TRANSACT_MANY, request), part))
+                task = asyncio.create_task(
+                    self._receive(endpoint.stream(EventBus.TransactMany, request), part)
+                )
             except UnavailableError:  # The process forks, and single calls wait for that.
                 _answer_rest(part, None)
                 continue

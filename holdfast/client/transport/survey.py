@@ -12,16 +12,17 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2
 
 from holdfast.client.model.cluster_health import Node, StatusView, view_of
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.common.health_checks import READINESS
 from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.v1 import cluster_pb2
+from holdfast.v1.methods import Cluster, Method
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
 
 _CHECK: Method[Message, health_pb2.HealthCheckResponse] = Method(
-    "Health", "Check", health_pb2.HealthCheckResponse, package="grpc.health.v1"
+    "/grpc.health.v1.Health/Check", health_pb2.HealthCheckResponse
 )
 #: A follower that keeps up with a busy leader still lacks the log entries that are in flight.
 _LAG_OF_A_BUSY_FOLLOWER = 10
@@ -89,7 +90,7 @@ class Survey:
     async def status(self) -> StatusView:
         """Return the state of the known brokers, and of all members that any answer names."""
         request = cluster_pb2.GetStatusRequest()
-        answers = await self.ask_known(GET_STATUS, request)
+        answers = await self.ask_known(Cluster.GetStatus, request)
         nodes = {
             answer.node_id: Node(answer.node_id, address, answer)
             for address, answer in answers.items()
@@ -103,7 +104,7 @@ class Survey:
         }:
             if self._discover:
                 unasked = [address for address in missing.values() if address not in answers]
-                answers |= await self.ask(unasked, GET_STATUS, request)
+                answers |= await self.ask(unasked, Cluster.GetStatus, request)
             nodes |= {name: _member(name, address, answers.get(address)) for name, address in missing.items()}
         return view_of(nodes)
 

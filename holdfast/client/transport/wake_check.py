@@ -17,8 +17,9 @@ from contextlib import suppress
 import grpc
 
 from holdfast.client.telemetry.metrics import client_metrics
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.v1 import cluster_pb2
+from holdfast.v1.methods import Cluster
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +49,7 @@ async def check_after_sleep(endpoints: Callable[[], list[Endpoint]], wall_us: Ca
 async def _check(endpoint: Endpoint, slept: float) -> None:
     with suppress(grpc.aio.UsageError):  # The broker has left the cluster, and its channel is closed.
         try:
-            await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _ANSWER_SECONDS)
+            await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), _ANSWER_SECONDS)
         except grpc.aio.AioRpcError as failure:
             if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 text = "broker %s does not answer after this process slept for %.0f s; the client reconnects"

@@ -17,7 +17,6 @@ from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.connection import Connection, Tries, parse_endpoints
 from holdfast.client.transport.effects import REAL
-from holdfast.client.transport.endpoint import GET_STATUS
 from holdfast.client.transport.failures import from_rpc
 from holdfast.errors import (
     ClosedError,
@@ -35,6 +34,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
+from holdfast.v1.methods import Cluster
 from tests.support.fake_bus import FakeCluster
 from tests.support.waiting import eventually
 
@@ -231,7 +231,7 @@ async def test_a_call_that_its_client_ends_may_have_been_heard() -> None:
         connection._endpoint(f"127.0.0.1:{silent.getsockname()[1]}")
         tries = Tries()
         calls = [
-            asyncio.create_task(connection.attempt(GET_STATUS, GetStatusRequest(), 20, tries))
+            asyncio.create_task(connection.attempt(Cluster.GetStatus, GetStatusRequest(), 20, tries))
             for _ in range(2)
         ]
         await asyncio.sleep(0)

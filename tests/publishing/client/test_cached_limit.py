@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.client.transport.endpoint import UPDATE_TOPIC
 from holdfast.errors import RecordTooLargeError
 from holdfast.v1 import topics_pb2
+from holdfast.v1.methods import Topics
 from tests.support.waiting import eventually
 
 
@@ -16,7 +16,7 @@ async def test_a_raised_limit_reaches_a_running_client(client, test):
     cached = client._session.producers.of("reports")._batcher.topics["reports"]
     # The client must not notice the change, as if an operator had made it.
     raised = topics_pb2.UpdateTopicRequest(name="reports", limits={"max_record_bytes": 900})
-    await client._connected.call(UPDATE_TOPIC, raised)
+    await client._connected.call(Topics.UpdateTopic, raised)
     cached.looked_up -= 1
 
     values = [b"x" * 200, b"x" * 1000, b"last"]

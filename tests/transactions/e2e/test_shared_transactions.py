@@ -16,6 +16,7 @@ from holdfast.rpc.runtime.intake import Intake
 from holdfast.rpc.services.publish.transact import MAX_SHARED
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
+from holdfast.v1.methods import EventBus
 from tests.support.brokers import error_of, single, three
 from tests.transactions.e2e.test_transact import leader_first
 
@@ -150,7 +151,7 @@ async def test_a_transaction_that_is_cancelled_before_its_request_is_not_sent(ru
 
 async def test_a_broker_without_the_call_gets_single_transactions(running, sent, monkeypatch):
     _, _, bus = running
-    monkeypatch.setattr(shared_requests._TRANSACT_MANY, "path", "/holdfast.v1.EventBus/Unknown")
+    monkeypatch.setattr(EventBus.TransactMany, "path", "/holdfast.v1.EventBus/Unknown")
     for _ in range(2):
         await asyncio.gather(commit(bus), commit(bus))
     assert sizes(sent) == [2, 1, 1, 1, 1]
