@@ -7,7 +7,6 @@ import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from holdfast.client.handlers.classify import describe
@@ -138,7 +137,6 @@ class Relay:
         self._done: list[int] = []
         self._failed: dict[int, str] = {}
         self._reported: dict[str, Backlog] = {}
-        self._has_forbidden = False
         self._report_at = 0.0
         self._reporting: asyncio.Task[None] | None = None
         self._stopping = False
@@ -249,21 +247,21 @@ class Relay:
         """Tell the brokers what is late or set aside. Publishing never depends on the answer."""
         if (report := getattr(self._bus, "report_outbox", None)) is None:
             return  # The user's own publisher needs only the methods of ``Publisher``.
-        forbidden = []
         # The report without a topic says only that the table is read.
-        for topic, (rows, age) in (dict.fromkeys(before, Backlog()) | stuck | {"": Backlog()}).items():
+        due = [*(stuck | before), ""]
+        for topic in due:
+            rows, age = stuck.get(topic, Backlog())
             try:
                 await report(self._outbox.table, topic, rows, age=age)
             except HoldfastError as error:
-                if topic in stuck and isinstance(error, PermissionDeniedError):
-                    forbidden.append(age)
                 if topic in stuck and (topic not in before or rows != before[topic].set_aside):
                     text = "outbox %s: cannot tell the brokers that rows of topic %r are %s: %s"
                     logger.warning(text, self._outbox.table, topic, "set aside" if rows else "late", error)
-        if forbidden or self._has_forbidden:
-            with suppress(HoldfastError):  # The log has the refusal, and the next report tries again.
-                await report(self._outbox.table, FORBIDDEN_TOPICS, 0, age=max(forbidden, default=0))
-                self._has_forbidden = bool(forbidden)
+                oldest_forbidden = stuck.get(FORBIDDEN_TOPICS, Backlog()).age
+                if isinstance(error, PermissionDeniedError) and age > oldest_forbidden:
+                    # This name needs no grant. It is reported, and later cleared, like any stuck topic.
+                    stuck[FORBIDDEN_TOPICS] = Backlog(age=age)
+                    due.append(FORBIDDEN_TOPICS)
 
     async def _collect(self) -> None:
         """Delete the published rows, free the topics whose tasks have ended, and raise their errors."""
