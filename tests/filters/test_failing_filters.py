@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
+from dataclasses import asdict, replace
 from decimal import Decimal
 
 import pytest
@@ -11,6 +11,7 @@ import pytest
 from holdfast import GroupDefinition, Nack
 from holdfast.cli.commands import route as route_command
 from holdfast.cli.output import groups as group_output
+from holdfast.cli.output.printing import to_json
 from holdfast.errors import InvalidArgumentError
 
 WRONG, RIGHT = "json.amount >= 100", "double(json.amount) >= 100"
@@ -214,7 +215,7 @@ async def test_where_says_why_a_route_skips_a_matching_record(bus, test):
 async def test_a_route_with_an_error_is_printed_with_its_time(bus, test, capsys):
     await bus.set_route("copy", "payments", to="dead", where=WRONG, start="earliest")
     await test.advance(1)
-    printed = json.loads(json.dumps(route_command._as_dict(await bus.route("copy"))))
+    printed = json.loads(to_json(asdict(await bus.route("copy"))))
     assert printed["last_error_at"].endswith("Z")
     assert "double()" in printed["last_error"]
     route_command._show(await bus.route("copy"), as_json=False)

@@ -8,10 +8,17 @@ from contextlib import aclosing
 import holdfast
 from holdfast import DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
 from holdfast.cli.actions.unknown_group import note_unknown_group
-from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
+from holdfast.cli.output.printing import (
+    attributes,
+    note,
+    print_json,
+    print_table,
+    say,
+    shown_time,
+    text_or_base64,
+)
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
-from holdfast.text.time_text import epoch_us, format_time
 
 _COLUMNS = ["DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "TIME", "LAST ERROR"]
 #: Aligning needs the rows in memory, so a long list is printed as several tables.
@@ -124,28 +131,22 @@ async def run_discard(
 def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
     """A dead letter for programs."""
     row: dict[str, object] = {
-        "topic": letter.topic,
-        "partition": letter.partition,
-        "offset": letter.offset,
-        "group": letter.group,
+        **attributes(letter, "topic partition offset group"),
         "origin": {
             "topic": letter.origin_topic,
             "partition": letter.origin_partition,
             "offset": letter.origin_offset,
         },
         "attempts": letter.attempts,
-        "errors": [{"time": format_time(epoch_us(at)), "error": text} for at, text in letter.errors],
-        "first_failed_at": format_time(epoch_us(letter.first_failed_at)),
-        "dead_at": format_time(epoch_us(letter.dead_at)),
-        "redrives": letter.redrives,
+        "errors": [{"time": at, "error": text} for at, text in letter.errors],
+        **attributes(letter, "first_failed_at dead_at redrives"),
     }
     if letter.traceback:
         row["traceback"] = letter.traceback
     if letter.replay:
         row["replay"] = letter.replay
     if values:
-        row |= {"key": None} if letter.key is None else text_or_base64("key", letter.key)
-        row |= text_or_base64("value", letter.value)
+        row |= text_or_base64("key", letter.key) | text_or_base64("value", letter.value)
     return row
 
 
@@ -185,7 +186,7 @@ def _cells(letter: DeadLetter, *, values: bool) -> list[str]:
         letter.group or "-",
         origin if letter.origin_topic else "-",
         str(letter.attempts),
-        format_time(epoch_us(letter.dead_at)),
+        shown_time(letter.dead_at),
         error,
     ]
     if values:
@@ -201,20 +202,16 @@ def _print_sample(sample: tuple[DeadLetter, ...]) -> None:
 
 
 def _redrive_dict(result: RedriveResult, *, dry_run: bool) -> dict[str, object]:
-    found: dict[str, object] = {
-        "matched": result.matched,
-        "redriven": result.redriven,
-        "refused": result.refused,
-    }
+    found = attributes(result, "matched redriven refused")
     if result.last_error is not None:
-        found["last_error"] = {"reason": result.last_error.reason, "message": result.last_error.message}
+        found["last_error"] = attributes(result.last_error, "reason message")
     if dry_run:
         found["sample"] = [as_dict(letter, values=False) for letter in result.sample]
     return found
 
 
 def _discard_dict(result: DiscardResult, *, dry_run: bool) -> dict[str, object]:
-    found: dict[str, object] = {"matched": result.matched, "discarded": result.discarded}
+    found = attributes(result, "matched discarded")
     if dry_run:
         found["sample"] = [as_dict(letter, values=False) for letter in result.sample]
     return found

@@ -15,11 +15,11 @@ from holdfast.cli.actions.publishing import Wishes
 from holdfast.cli.framework.times import parse_duration, parsing
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
-from holdfast.cli.output.printing import print_json, say, text_or_base64
+from holdfast.cli.output.printing import attributes, print_json, say, shown_time, text_or_base64
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.positions import parse_due
-from holdfast.text.time_text import epoch_us, format_time, moment
+from holdfast.text.time_text import moment
 
 #: One transaction ends at this many records, or bytes of values.
 _RECORDS = 500
@@ -104,21 +104,17 @@ def _parts(events: list[Event]) -> Iterator[list[Event]]:
             start, size = end, 0
 
 
-def shown_time(time: datetime) -> str:
-    """Format a time as all commands do."""
-    return format_time(epoch_us(time))
-
-
 def delayed_json(delayed: holdfast.Delayed) -> dict[str, Any]:
     """Return the JSON form of a delayed record."""
-    facts = {"topic": delayed.topic, "name": delayed.name, "due_at": shown_time(delayed.due_at)}
-    return facts | payload_json(delayed.key, delayed.value, delayed.headers)
+    return attributes(delayed, "topic name due_at") | payload_json(
+        delayed.key, delayed.value, delayed.headers
+    )
 
 
 def payload_json(key: bytes | None, value: bytes | None, headers: Headers) -> dict[str, Any]:
     """Return the JSON fields of a key, a value and headers."""
     return {
-        **({"key": None} if key is None else text_or_base64("key", key)),
-        **({"value": None} if value is None else text_or_base64("value", value)),
+        **text_or_base64("key", key),
+        **text_or_base64("value", value),
         "headers": [{"name": name, **text_or_base64("value", content)} for name, content in headers],
     }

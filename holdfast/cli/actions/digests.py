@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from holdfast import Client, PartitionDigest
+from holdfast.cli.output.printing import attributes
 
 _ROUNDS = 5
 
@@ -56,13 +57,8 @@ class DigestView:
 
     def as_dict(self) -> dict[str, Any]:
         partitions = [
-            {
-                "topic": row.topic,
-                "partition": row.partition,
-                "end_offset": row.end_offset,
-                "verdict": row.verdict,
-                "digests": {node: _digests(replica) for node, replica in row.replicas.items()},
-            }
+            attributes(row, "topic partition end_offset verdict")
+            | {"digests": {node: _digests(replica) for node, replica in row.replicas.items()}}
             for row in self.rows
         ]
         return {"verdict": self.verdict, "nodes": self.nodes, "partitions": partitions}

@@ -124,8 +124,7 @@ def as_row(record: holdfast.Record) -> dict[str, object]:
         "timestamp_us": record.timestamp_us,
         "append_time_us": record.append_time_us,
     }
-    row |= {"key": None} if record.key is None else text_or_base64("key", record.key)
-    row |= text_or_base64("value", record.value)
+    row |= text_or_base64("key", record.key) | text_or_base64("value", record.value)
     if record.headers:
         row["headers"] = [{"name": name, **text_or_base64("value", value)} for name, value in record.headers]
     return row

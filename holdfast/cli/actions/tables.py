@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 
 import holdfast
 from holdfast.cli.actions.reading import say_waiting
+from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.output.printing import text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.errors import FailedPreconditionError
@@ -55,10 +56,9 @@ async def _show_progress(table: holdfast.Table[bytes]) -> None:
 
 
 def _print_row(key: str, value: bytes | None, as_json: bool) -> None:
-    stored = key.encode(errors="surrogateescape")
+    stored = original_bytes(key)
     if as_json:
-        shown = {"value": None} if value is None else text_or_base64("value", value)
-        line = to_json({**text_or_base64("key", stored), **shown})
+        line = to_json(text_or_base64("key", stored) | text_or_base64("value", value))
     else:
         line = readable(stored) if value is None else f"{readable(stored)}\t{readable(value)}"
     sys.stdout.write(line + "\n")

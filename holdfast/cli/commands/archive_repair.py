@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -66,7 +65,7 @@ def repair(
     left = with_client(endpoints, lambda bus: bus.repair_archive(report, backup, timeout=timeout))
     repaired = len(report.objects) - len(left)
     if as_json:
-        print_json({"repaired": repaired, "left": [asdict(each) for each in left]})
+        print_json({"repaired": repaired, "left": left})
     else:
         intact = f"found no damage in the {counted(report.records, 'archived record')} that you may see"
         say(intact if report.ok else f"put back {counted(repaired, 'object')}")
@@ -108,7 +107,7 @@ def forget(
         confirm(yes, f"this gives up {what}", f"Give up {what}?", "nothing was given up")
     gaps = with_client(endpoints, lambda bus: bus.forget_archived(report, timeout=timeout))
     if as_json:
-        print_json({"gaps": [asdict(gap) for gap in gaps]})
+        print_json({"gaps": gaps})
     else:
         for line in describe_ranges(gaps) or ["nothing, because all records can be read"]:
             say(f"gave up {line}")

@@ -11,10 +11,10 @@ import typer
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_moment, parsing
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import attributes, note, say, shown_second
 from holdfast.common import identities
 from holdfast.text.durations import relative_us
-from holdfast.text.time_text import format_time, moment
+from holdfast.text.time_text import moment
 
 if TYPE_CHECKING:
     import holdfast
@@ -113,7 +113,7 @@ def allow_worker(
 
     given = with_client(endpoints, work)
     if as_json:
-        print_json({"grants": [_grant_as_dict(grant) for grant in given]})
+        print_json({"grants": given})
 
 
 @app.command("disallow")
@@ -164,7 +164,7 @@ def list_grants(
 
     grants = with_client(endpoints, lambda bus: bus.grants(identity, timeout=timeout))
     if as_json:
-        print_json({"grants": [_grant_as_dict(grant) for grant in grants]})
+        print_json({"grants": grants})
     elif grants:
         rows = [[grant.identity, grant.action, grant.pattern] for grant in grants]
         print_table(["IDENTITY", "ACTION", "PATTERN"], rows)
@@ -200,7 +200,7 @@ def check(
                 "action": action,
                 "name": name,
                 "allowed": found.allowed,
-                "by": None if found.by is None else _grant_as_dict(found.by),
+                "by": found.by,
                 "explanation": found.explanation,
             }
         )
@@ -305,8 +305,8 @@ def list_tokens(
                 [
                     token.id,
                     token.identity,
-                    _time(token.created_at),
-                    _time(token.expires_at) or "never",
+                    shown_second(token.created_at),
+                    shown_second(token.expires_at) or "never",
                     token.note,
                 ]
                 for token in found
@@ -375,21 +375,6 @@ def _parse_end(text: str) -> datetime | timedelta:
     return moment(parse_moment(text, "--expires"))
 
 
-def _grant_as_dict(grant: Grant) -> dict[str, str]:
-    return {"identity": grant.identity, "action": grant.action, "pattern": grant.pattern}
-
-
 def _token_as_dict(token: TokenInfo) -> dict[str, Any]:
-    return {
-        "id": token.id,
-        "identity": token.identity,
-        "created_at": _time(token.created_at),
-        "expires_at": _time(token.expires_at),
-        "note": token.note,
-    }
-
-
-def _time(moment: datetime | None) -> str | None:
-    from holdfast.text.time_text import epoch_us
-
-    return None if moment is None else format_time(epoch_us(moment) // 1_000_000 * 1_000_000)
+    times = {"created_at": shown_second(token.created_at), "expires_at": shown_second(token.expires_at)}
+    return attributes(token, "id identity") | times | {"note": token.note}

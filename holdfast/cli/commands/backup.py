@@ -8,7 +8,6 @@ import shlex
 import sys
 import time as clock
 from collections.abc import Sequence
-from dataclasses import asdict
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -20,9 +19,10 @@ from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 from holdfast.cli.framework.times import parse_duration, parse_moment
 from holdfast.cli.output.gaps import describe_ranges
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import attributes, note, say
 from holdfast.common.portability import require_broker_system
 from holdfast.text.sizes import counted, human_bytes
+from holdfast.text.time_text import format_time
 
 if TYPE_CHECKING:
     import holdfast
@@ -163,7 +163,6 @@ def prune(
 def _prune(place: str, keep: float, as_json: bool, *, dry_run: bool = False) -> Pruned:
     import holdfast.backup
     from holdfast.cli.output.printing import print_json
-    from holdfast.text.time_text import format_time
 
     done = holdfast.backup.prune(place, keep=keep, dry_run=dry_run)
     start = format_time(done.from_us)
@@ -220,7 +219,6 @@ def list_points(place: Place, as_json: Json = False) -> None:
     from holdfast.backup_format.catalog import Catalog
     from holdfast.cli.output.printing import print_json, print_table
     from holdfast.file_stores.targets import open_target
-    from holdfast.text.time_text import format_time
 
     catalog = Catalog.existing(open_target(place))
     ranges = catalog.ranges()
@@ -344,7 +342,6 @@ def restore(
     from holdfast.backup import restoring
     from holdfast.cli.output.printing import print_json
     from holdfast.file_stores.targets import open_target
-    from holdfast.text.time_text import format_time
 
     time_us = None if time is None else parse_moment(time, "--time")
     if time_us is not None and index is not None:
@@ -398,7 +395,7 @@ def restore(
                 "records": done.records,
                 "data_dir": str(data_dir),
                 "archive": done.archive,
-                "gaps": [asdict(gap) for gap in done.gaps],
+                "gaps": done.gaps,
                 "node_id": node_id,
                 "cluster_id": done.cluster,
             }
@@ -439,22 +436,14 @@ def _duration(text: str, option: str) -> float:
 
 
 def _time(point: Point) -> str:
-    from holdfast.text.time_text import format_time
-
     return format_time(point.time_us // 1_000_000 * 1_000_000)
 
 
 def _as_dict(point: Point) -> dict[str, Any]:
-    from holdfast.text.time_text import format_time
-
     return {
-        "index": point.index,
-        "term": point.term,
+        **attributes(point, "index term"),
         "time": format_time(point.time_us),
-        "cluster": point.cluster,
-        "history": point.history,
-        "release": point.release,
-        "bytes": point.bytes,
+        **attributes(point, "cluster history release bytes"),
         "tables": bool(point.tables),
         "partitions": len(point.partitions),
         "records": point.records,

@@ -7,7 +7,13 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.printing import (
+    note,
+    print_json,
+    print_table,
+    say,
+    shown_time,
+)
 from holdfast.text.plain_text import readable
 
 app = typer.Typer(no_args_is_help=True, help="List and cancel records that were published with a delay.")
@@ -44,7 +50,7 @@ def list_delayed(
     as_json: Json = False,
 ) -> None:
     """List a topic's delayed records in the order of delivery."""
-    from holdfast.cli.actions.delaying import delayed_json, shown_time
+    from holdfast.cli.actions.delaying import delayed_json
     from holdfast.cli.framework.session import with_client
 
     found = with_client(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -51,7 +51,7 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
     from holdfast.cli.output.printing import print_json, print_table
 
     if as_json:
-        print_json({"lags": [_as_dict(lag) for lag in lags]})
+        print_json({"lags": lags})
     elif lags:
         print_table(
             ["GROUP", "TOPIC", "PARTITION", "LAG", "BEHIND", "RETRYING", "PARKED"],
@@ -72,23 +72,6 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
         note(f"{name} has not started to read any partition yet")
     else:
         note("no group has started to read a topic yet")
-
-
-def _as_dict(lag: holdfast.PartitionLag) -> dict[str, Any]:
-    from holdfast.text.time_text import epoch_us, format_time
-
-    return {
-        "group": lag.group,
-        "topic": lag.topic,
-        "partition": lag.partition,
-        "records": lag.records,
-        "seconds": lag.seconds,
-        "oldest_at": None if lag.oldest_at is None else format_time(epoch_us(lag.oldest_at)),
-        "floor": lag.floor,
-        "end": lag.end,
-        "retrying": lag.retrying,
-        "parked": lag.parked,
-    }
 
 
 def totals(lags: list[holdfast.PartitionLag]) -> dict[str, tuple[int, str]]:

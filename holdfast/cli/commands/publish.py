@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 
 import typer
 
+from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PriorityOption
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.input.format_names import InputFormat
@@ -214,7 +215,7 @@ def parse_header(text: str) -> tuple[str, bytes]:
         raise typer.BadParameter(f"{text!r} is not NAME=VALUE.", param_hint="'--header'")
     if name.startswith(REDRIVE) or name == ROUTE:
         raise typer.BadParameter(f"{name!r}: this header is reserved for Holdfast.", param_hint="'--header'")
-    return name, value.encode("utf-8", "surrogateescape")
+    return name, original_bytes(value)
 
 
 def _time_format(text: str | None) -> str:

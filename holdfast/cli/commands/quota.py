@@ -141,7 +141,7 @@ def list_quotas(
 
     quotas = with_client(endpoints, lambda bus: bus.quotas(timeout=timeout))
     if as_json:
-        print_json({"quotas": [asdict(quota) for quota in quotas]})
+        print_json({"quotas": quotas})
     elif quotas:
         print_table(
             ["IDENTITY", "TOPIC", "BYTES/S", "REQUESTS/S", "STREAMS"],

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 
 
@@ -100,7 +101,7 @@ def replay(
     from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
-    key_bytes = None if key is None else key.encode("utf-8", "surrogateescape")
+    key_bytes = original_bytes(key)
     if is_merged(topic) and (partitions or last is not None):
         raise typer.BadParameter("--partition and --last need the name of one topic.")
     if last is not None:

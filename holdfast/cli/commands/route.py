@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from datetime import datetime
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from holdfast.cli.commands.publish import parse_header
-from holdfast.cli.framework.arguments import ValuesCommand
+from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
 from holdfast.cli.framework.confirming import check_given, confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
+from holdfast.cli.output.printing import (
+    note,
+    print_json,
+    print_table,
+    say,
+    shown_time,
+    text_or_base64,
+)
 from holdfast.text.plain_text import readable
 
 if TYPE_CHECKING:
@@ -132,7 +138,7 @@ def wait(
 
     route = with_client(endpoints, lambda bus: bus.wait_for_route(name, timeout=timeout))
     if as_json:
-        print_json(_as_dict(route))
+        print_json(asdict(route))
     else:
         say(f"route {name} has caught up: {_counts(route)}")
 
@@ -146,7 +152,7 @@ def list_routes(
 
     routes = with_client(endpoints, lambda bus: bus.routes(timeout=timeout))
     if as_json:
-        print_json({"routes": list(map(_as_dict, routes))})
+        print_json({"routes": routes})
     elif routes:
         print_table(
             ["ROUTE", "FROM", "TO", "STATE", "LAG", "ROUTED", "ERRORS", "MISSED", "SET BY", "WHERE"],
@@ -202,7 +208,7 @@ def seek(
     confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved")
     route = with_client(endpoints, lambda bus: bus.seek_route(name, offsets or place, timeout=timeout))
     if as_json:
-        print_json(_as_dict(route))
+        print_json(asdict(route))
     else:
         say(f"moved {name}; it has {route.lag:,} records to read")
     if route.errors and route.dead_letter:
@@ -256,7 +262,7 @@ def explain(
     from holdfast.cli.framework.session import with_client
 
     pairs = [parse_header(text) for text in headers or ()]
-    content, key_bytes = (text.encode("utf-8", "surrogateescape") for text in (value, key or ""))
+    content, key_bytes = original_bytes(value), original_bytes(key or "")
     verdicts = with_client(
         endpoints, lambda bus: bus.explain_routes(topic, content, key_bytes, headers=pairs, timeout=timeout)
     )
@@ -326,11 +332,11 @@ def _check_expressions(where: str | None, new_key: str | None) -> None:
 
 def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
     if as_json:
-        print_json(_as_dict(route))
+        print_json(asdict(route))
         return
     facts = {
         "route": f"{route.name}, version {route.version}, "
-        f"set by {route.defined_by} at {_time(route.defined_at)}",
+        f"set by {route.defined_by} at {shown_time(route.defined_at)}",
         "from": _sources(route),
         "to": route.to,
         "where": route.where,
@@ -339,7 +345,7 @@ def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
         "state": f"{route.state}: {route.reason}" if route.reason else route.state,
         "records": f"{_counts(route)}, lag {route.lag:,}",
         "last error": route.last_error,
-        "error time": _time(route.last_error_at) if route.last_error_at else "",
+        "error time": shown_time(route.last_error_at) if route.last_error_at else "",
     }
     for label, text in facts.items():
         if text:
@@ -361,17 +367,7 @@ def _sources(route: holdfast.RouteInfo) -> str:
     return f"{sources} except {', '.join(route.exclude)}" if route.exclude else sources
 
 
-def _time(moment: datetime) -> str:
-    from holdfast.text.time_text import epoch_us, format_time
-
-    return format_time(epoch_us(moment))
-
-
-def _as_dict(route: holdfast.RouteInfo) -> dict[str, Any]:
-    return {name: _time(it) if isinstance(it, datetime) else it for name, it in asdict(route).items()}
-
-
 def _verdict_dict(verdict: holdfast.RouteVerdict) -> dict[str, Any]:
     found = asdict(verdict)
     key = found.pop("key")
-    return found | ({"key": None} if key is None else text_or_base64("key", key))
+    return found | text_or_base64("key", key)

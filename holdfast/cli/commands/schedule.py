@@ -8,9 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from holdfast.cli.commands.publish import parse_header
-from holdfast.cli.framework.arguments import ValuesCommand
+from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.printing import (
+    attributes,
+    note,
+    print_json,
+    print_table,
+    say,
+    shown_time,
+)
 from holdfast.text.durations import human_duration
 from holdfast.text.plain_text import readable
 
@@ -82,14 +89,14 @@ def set_schedule(
     if (cron is None) == (every is None):
         raise typer.BadParameter("a schedule needs either --cron or --every.")
     options: dict[str, Any] = {
-        "key": None if key is None else key.encode("utf-8", "surrogateescape"),
+        "key": original_bytes(key),
         "headers": [parse_header(text) for text in headers or ()],
         "cron": cron,
         "every": None if every is None else parse_duration(every, "--every"),
         "timezone": timezone,
         "missed": missed.value,
     }
-    content = value.encode("utf-8", "surrogateescape")
+    content = original_bytes(value)
     info = with_client(
         endpoints, lambda bus: bus.set_schedule(name, topic, content, timeout=timeout, **options)
     )
@@ -198,8 +205,6 @@ def _report(info: ScheduleInfo, as_json: bool) -> None:
 
 
 def _facts(info: ScheduleInfo) -> dict[str, str]:
-    from holdfast.cli.actions.delaying import shown_time
-
     interval = human_duration(round((info.every or 0) * 1000))
     return {
         "name": info.name,
@@ -213,12 +218,7 @@ def _facts(info: ScheduleInfo) -> dict[str, str]:
 
 
 def _json(info: ScheduleInfo) -> dict[str, Any]:
-    from holdfast.cli.actions.delaying import payload_json, shown_time
+    from holdfast.cli.actions.delaying import payload_json
 
-    fields = ("name", "topic", "cron", "every", "timezone", "missed", "defined_by", "paused")
-    return {
-        **{field: getattr(info, field) for field in fields},
-        "next_at": shown_time(info.next_at),
-        "last_at": shown_time(info.last_at) if info.last_at else None,
-        **payload_json(info.key, info.value, info.headers),
-    }
+    facts = attributes(info, "name topic cron every timezone missed defined_by paused next_at last_at")
+    return facts | payload_json(info.key, info.value, info.headers)

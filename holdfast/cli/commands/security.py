@@ -213,18 +213,10 @@ def _print(entries: list[Entry], *, as_json: bool) -> None:
 
 
 def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
-    from holdfast.text.time_text import epoch_us, format_time
+    from holdfast.cli.output.printing import attributes
 
-    return {
-        "name": looked.name,
-        "kind": looked.kind,
-        "hosts": list(looked.hosts),
-        "issuer": looked.issuer,
-        "from": format_time(epoch_us(looked.begins)),
-        "until": format_time(epoch_us(looked.ends)),
-        "file": str(file),
-        "problems": list(looked.problems),
-    }
+    more = {"from": looked.begins, "until": looked.ends, "file": str(file), "problems": looked.problems}
+    return attributes(looked, "name kind hosts issuer") | more
 
 
 def _parse_nodes(texts: list[str] | None) -> dict[str, list[str]]:

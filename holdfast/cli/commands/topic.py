@@ -11,7 +11,7 @@ from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.setting_options import parse_options, setting_options
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import attributes, note, say
 from holdfast.settings.topics import PARTITIONS, TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.text.sizes import counted, human_bytes
 
@@ -200,14 +200,8 @@ def _as_dict(topic: Any) -> dict[str, Any]:
     }
     if topic.partition_info:
         found["partition_info"] = [
-            {
-                "partition": p.partition,
-                "start_offset": p.start_offset,
-                "end_offset": p.end_offset,
-                "bytes": p.bytes,
-                "records": p.records,
-            }
-            for p in topic.partition_info
+            attributes(each, "partition start_offset end_offset bytes records")
+            for each in topic.partition_info
         ]
     return found
 

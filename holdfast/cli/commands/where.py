@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
+from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.printing import attributes, shown_time
 from holdfast.text.places import Place, format_place, parse_place
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ def where(
         )
     topic, partition, offset = (words[0], 0, 0) if searches else _parse_place(words)
     begin = to_place(parse_position(since, "--since"))
-    key_bytes = None if key is None else key.encode("utf-8", "surrogateescape")
+    key_bytes = original_bytes(key)
 
     async def find(bus: holdfast.Client) -> list[holdfast.FoundRecord]:
         if not searches or idempotency_key is not None:
@@ -149,7 +150,7 @@ def _show(event: Event) -> None:
     appended = (
         "removed by retention, compaction, an erase or a loss in the archive"
         if found.appended_at is None
-        else _time(found.appended_at)
+        else shown_time(found.appended_at)
     )
     origin = (
         f"  copied by route {found.routed_by} from {format_place(*found.routed_from)}"
@@ -161,7 +162,7 @@ def _show(event: Event) -> None:
         say(f"the value cannot be read: {record}")
     elif record is not None:
         key = "no key" if record.key is None else f"key {preview(record.key)}"
-        say(f"{key}  event time {_time(record.timestamp)}")
+        say(f"{key}  event time {shown_time(record.timestamp)}")
         say(f"value\t{preview(record.value, _VALUE_LENGTH)}")
     if found.groups:
         print_table(
@@ -205,9 +206,9 @@ def _details(each: holdfast.RecordInGroup, error: str | None) -> str:
     retry = each.retry
     if retry is not None:
         since = {0: "since", 1: "failed once at"}.get(retry.attempts, f"failed {retry.attempts} times since")
-        parts.append(f"{since} {_time(retry.first_failed_at)}")
+        parts.append(f"{since} {shown_time(retry.first_failed_at)}")
         if retry.due_at is not None:
-            parts.append(f"due {_time(retry.due_at)}")
+            parts.append(f"due {shown_time(retry.due_at)}")
     if each.dead_letter is not None:
         if each.filter_error:
             parts.append(f"the filter failed: {each.filter_error}")
@@ -231,35 +232,17 @@ def _as_dict(event: Event) -> dict[str, Any]:
 
     found, record, errors = event
     return {
-        "topic": found.topic,
-        "partition": found.partition,
-        "offset": found.offset,
-        "appended_at": None if found.appended_at is None else _time(found.appended_at),
+        **attributes(found, "topic partition offset appended_at"),
         "groups": [
             {
-                "group": each.group,
-                "stage": each.stage,
-                "member": each.member,
+                **attributes(each, "group stage member"),
                 "retry": None if each.retry is None else retry_dict(each.retry),
-                "dead_letter": each.dead_letter,
-                "taken_off": each.taken_off,
-                "redriven_as": each.redriven_as,
-                "caveat": each.caveat,
-                "outcome": each.outcome,
-                "filter_error": each.filter_error,
+                **attributes(each, "dead_letter taken_off redriven_as caveat outcome filter_error"),
                 "last_error": errors.get(each.group),
             }
             for each in found.groups
         ],
-        "routes": [asdict(each) for each in found.routes],
-        "routed_by": found.routed_by,
-        "routed_from": found.routed_from,
+        **attributes(found, "routes routed_by routed_from"),
         "record": None if record is None or isinstance(record, Exception) else as_row(record),
         "record_error": str(record) if isinstance(record, Exception) else None,
     }
-
-
-def _time(moment: Any) -> str:
-    from holdfast.text.time_text import epoch_us, format_time
-
-    return format_time(epoch_us(moment))

@@ -1,14 +1,23 @@
-"""Command lines whose values begin with a minus."""
+"""Reads arguments that begin with a minus, and arguments that are not UTF-8."""
 
 from __future__ import annotations
 
 import re
-from typing import Any
+from typing import Any, overload
 
 from typer.core import TyperCommand
 
 #: No option begins with a digit.
 _NUMBER = re.compile(r"-\.?\d")
+
+
+@overload
+def original_bytes(text: str) -> bytes: ...
+@overload
+def original_bytes(text: None) -> None: ...
+def original_bytes(text: str | None) -> bytes | None:
+    """Encode text as UTF-8, and restore the invalid bytes that Python escaped when it decoded the text."""
+    return None if text is None else text.encode(errors="surrogateescape")
 
 
 class ValuesCommand(TyperCommand):

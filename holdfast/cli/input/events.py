@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from holdfast import NewRecord
+from holdfast.cli.framework.arguments import original_bytes
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.time_text import parse_time
 
@@ -43,7 +44,7 @@ def constants(fields: Fields) -> tuple[bytes | None, int | None]:
     Raises:
         InvalidArgumentError: the time is none.
     """
-    key = fields.key.encode("utf-8", "surrogateescape") if fields.key is not None else None
+    key = original_bytes(fields.key)
     if fields.timestamp is None:
         return key, None
     return key, _time(fields.timestamp, "--timestamp", fields.written)

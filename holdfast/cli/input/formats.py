@@ -12,6 +12,7 @@ from typing import Any, BinaryIO
 
 import msgspec
 
+from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.input.csv_files import Layout, read_table
 from holdfast.cli.input.events import Event, Fields, constants, find_field, picked
 from holdfast.cli.input.format_names import InputFormat
@@ -61,10 +62,9 @@ def format_of(path: Path) -> InputFormat:
 def from_values(values: Iterable[str], fields: Fields) -> Iterator[Event]:
     """One event per argument."""
     key, timestamp = constants(fields)
-    once = fields.idempotency_key
-    token = None if once is None else once.encode("utf-8", "surrogateescape")
+    token = original_bytes(fields.idempotency_key)
     for number, value in enumerate(values, 1):
-        yield Event(value.encode("utf-8", "surrogateescape"), key, timestamp, token, line=number)
+        yield Event(original_bytes(value), key, timestamp, token, line=number)
 
 
 def from_stream(

@@ -3,51 +3,45 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from datetime import datetime
 from operator import attrgetter
 from typing import Any
 
 from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
 from holdfast.cli.output import group_diagnosis
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.printing import (
+    attributes,
+    note,
+    print_json,
+    print_table,
+    say,
+    shown_time,
+)
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.units import Seconds
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, readable
-from holdfast.text.time_text import epoch_us, format_time
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:
     """A group for programs; members and partitions when it comes with them."""
-    found: dict[str, Any] = {
-        "name": group.name,
-        "implicit": group.implicit,
-        "generation": group.generation,
-        "created_at": _time(group.created_at),
-        "definition": None if group.definition is None else _definition(group.definition),
-    }
+    found = attributes(group, "name implicit generation created_at")
+    found["definition"] = None if group.definition is None else _definition(group.definition)
     if group.last_filter_error_at is not None:
-        found["filter_errors"] = group.filter_errors
-        found["last_filter_error"] = group.last_filter_error
-        found["last_filter_error_at"] = _time(group.last_filter_error_at)
+        found |= attributes(group, "filter_errors last_filter_error last_filter_error_at")
     if group.last_missed_at is not None:
-        found["missed"] = group.missed
-        found["last_missed_topic"] = group.last_missed_topic
-        found["last_missed_at"] = _time(group.last_missed_at)
+        found |= attributes(group, "missed last_missed_topic last_missed_at")
     if group.redeliveries:
         found["redeliveries"] = {
-            cause: {"records": records, "last_at": _time(group.last_redelivery_at[cause])}
+            cause: {"records": records, "last_at": group.last_redelivery_at[cause]}
             for cause, records in group.redeliveries.items()
         }
     if group.members:
         found["members"] = [
             {
-                "id": member.id,
-                "name": member.name,
-                "static": member.static,
+                **attributes(member, "id name static"),
                 "grace_ms": round(member.grace * 1000),
-                "joined_at": _time(member.joined_at),
+                "joined_at": member.joined_at,
                 **({"topics": list(member.topics)} if member.topics else {}),
             }
             for member in group.members
@@ -82,7 +76,7 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
     if diagnosis is not None:
         say(diagnosis.in_words(group.definition))
     if group.last_filter_error_at is not None:
-        say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
+        say(f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})")
     if group.missed:
         say(f"the group has {group.missed_in_words}")
     for member in group.members if group.dropped_topics else ():
@@ -91,7 +85,10 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
     if group.redeliveries:
         print_table(
             ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],
-            [[cause, n, _time(group.last_redelivery_at[cause])] for cause, n in group.redeliveries.items()],
+            [
+                [cause, n, shown_time(group.last_redelivery_at[cause])]
+                for cause, n in group.redeliveries.items()
+            ],
         )
     if group.members:
         print_table(
@@ -102,7 +99,7 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
                     member.name,
                     "static" if member.static else "dynamic",
                     human_duration(round(member.grace * 1000)),
-                    _time(member.joined_at),
+                    shown_time(member.joined_at),
                 ]
                 for member in group.members
             ],
@@ -120,15 +117,8 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
 def retry_dict(record: RetryingRecord) -> dict[str, Any]:
     """A record that waits, for programs."""
     return {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "attempts": record.attempts,
-        "losses": record.losses,
-        "parked": record.parked,
-        "due_at": None if record.due_at is None else _time(record.due_at),
-        "first_failed_at": _time(record.first_failed_at),
-        "errors": [{"at": _time(at), "error": error} for at, error in record.errors],
+        **attributes(record, "topic partition offset attempts losses parked due_at first_failed_at"),
+        "errors": [{"at": at, "error": error} for at, error in record.errors],
         **({"traceback": record.traceback} if record.traceback else {}),
     }
 
@@ -171,7 +161,7 @@ def _print_tracebacks(records: list[RetryingRecord]) -> None:
 def _state(record: RetryingRecord) -> str:
     if record.due_at is None:
         return "parked"
-    return f"{'parked until' if record.parked else 'due'} {_time(record.due_at)}"
+    return f"{'parked until' if record.parked else 'due'} {shown_time(record.due_at)}"
 
 
 def _summary(group: GroupInfo) -> str:
@@ -248,7 +238,3 @@ def _reads(definition: GroupDefinition) -> str:
 
 def _semantics(definition: GroupDefinition) -> str:
     return (definition.semantics or "").replace("_", "-")
-
-
-def _time(moment: datetime) -> str:
-    return format_time(epoch_us(moment))

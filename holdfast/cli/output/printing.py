@@ -10,12 +10,15 @@ import json
 import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
+from datetime import datetime
 from typing import Any, TextIO
 
 import typer
 
 from holdfast.cli.output.layout import table_lines, width_of, wrap
 from holdfast.text.plain_text import plain
+from holdfast.text.time_text import epoch_us, format_time
 
 #: What a terminal may take for a command, or shows in another order, and JSON does not escape by itself.
 _UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
@@ -24,11 +27,30 @@ _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
 
 
 def to_json(value: Mapping[str, Any]) -> str:
-    """An object on one line, in which text stays text wherever it is shown."""
+    """Return one line of JSON that is safe in a terminal. The values may be dataclasses and datetimes."""
     # A terminal of another encoding shows escapes; programs read the same from them.
     ascii_only = not (sys.stdout.encoding or "").lower().startswith("utf")
-    text = json.dumps(value, ensure_ascii=ascii_only, separators=(",", ":"))
+    text = json.dumps(value, ensure_ascii=ascii_only, separators=(",", ":"), default=_json_value)
     return text if text.isprintable() else _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def _json_value(value: Any) -> object:
+    return shown_time(value) if isinstance(value, datetime) else asdict(value)
+
+
+def attributes(value: object, names: str) -> dict[str, Any]:
+    """Return the attributes of an object by name, in the order of ``names``, which spaces separate."""
+    return {name: getattr(value, name) for name in names.split()}
+
+
+def shown_time(time: datetime) -> str:
+    """Format a time as all commands show it."""
+    return format_time(epoch_us(time))
+
+
+def shown_second(time: datetime | None) -> str | None:
+    """Format a time without its fraction of a second."""
+    return None if time is None else shown_time(time.replace(microsecond=0))
 
 
 def print_json(value: Mapping[str, Any]) -> None:
@@ -67,12 +89,12 @@ def note(text: str) -> None:
     print(_wrapped(text, sys.stderr), file=sys.stderr, flush=True)
 
 
-def text_or_base64(name: str, data: bytes) -> dict[str, str]:
-    """``{name: text}``, or ``{name_base64: …}`` for bytes that are not UTF-8."""
+def text_or_base64(name: str, data: bytes | None) -> dict[str, str | None]:
+    """Return ``{name: text}``, or ``{name_base64: …}`` for bytes that are not UTF-8."""
     try:
-        return {name: data.decode()}
+        return {name: None if data is None else data.decode()}
     except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data).decode()}
+        return {f"{name}_base64": base64.b64encode(data or b"").decode()}
 
 
 def _cell(value: object) -> str:

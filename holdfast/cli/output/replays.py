@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import sys
 from dataclasses import asdict
-from datetime import datetime
 from typing import Any
 
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
 from holdfast import Client, ReplayInfo
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.printing import (
+    note,
+    print_json,
+    print_table,
+    say,
+    shown_second,
+)
 from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
-from holdfast.text.time_text import epoch_us, format_time
 
 _POLL_S = 0.25
 #: Workers need a moment to join, so a reason for waiting is shown once so many polls have seen it.
@@ -33,7 +37,7 @@ def print_replay(replay: ReplayInfo, as_json: bool) -> None:
         "where": replay.where,
         "rate": "no limit" if replay.rate is None else f"{replay.rate:g} records a second",
         "workers": None if replay.state == "done" else str(replay.members),
-        "started": f"{_time(replay.started_at)} by {replay.started_by or 'an unknown caller'}",
+        "started": f"{shown_second(replay.started_at)} by {replay.started_by or 'an unknown caller'}",
         "note": replay.reason,
     }
     for label, text in lines.items():
@@ -69,7 +73,7 @@ def print_replays(replays: list[ReplayInfo], as_json: bool) -> None:
                         "-" if each.handled is None else f"{number:,}"
                         for number in (each.handled, each.filtered, each.dead)
                     ),
-                    *(_time(each.expected_end) or "-", each.started_by or "-"),
+                    *(shown_second(each.expected_end) or "-", each.started_by or "-"),
                 ]
                 for each in replays
             ],
@@ -112,15 +116,13 @@ async def follow_replay(bus: Client, replay: ReplayInfo, timeout: float) -> Repl
 
 def _progress(replay: ReplayInfo) -> str:
     text = replay.in_words()
-    return text if replay.expected_end is None else f"{text}, expected end {_time(replay.expected_end)}"
+    return (
+        text if replay.expected_end is None else f"{text}, expected end {shown_second(replay.expected_end)}"
+    )
 
 
 def _as_dict(replay: ReplayInfo) -> dict[str, Any]:
     return asdict(replay) | {
-        "started_at": _time(replay.started_at),
-        "expected_end": _time(replay.expected_end),
+        "started_at": shown_second(replay.started_at),
+        "expected_end": shown_second(replay.expected_end),
     }
-
-
-def _time(at: datetime | None) -> str | None:
-    return None if at is None else format_time(epoch_us(at.replace(microsecond=0)))
