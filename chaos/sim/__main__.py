@@ -18,8 +18,9 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan, make_plan, with_guests
+from holdfast.chaos.sim.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
 from holdfast.chaos.sim.planfile import read_plans, to_line
+from holdfast.chaos.sim.planner import make_plan, with_guests
 from holdfast.chaos.sim.run import Outcome, run
 from holdfast.chaos.sim.sabotage import NONE, SABOTAGES, Sabotage
 from holdfast.chaos.sim.seeds import begin_in_pool, quiet, run_plan, run_seed

@@ -8,13 +8,10 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from holdfast.chaos.sim.fault import Fault
+from holdfast.chaos.sim.plan import Plan
 from holdfast.cluster.levels import FIRST, LATEST
-
-if TYPE_CHECKING:
-    from holdfast.chaos.sim.plan import Plan
 
 #: Kinds of changes, and how often each is drawn. They stand among the faults of a plan.
 CHANGES: dict[str, float] = {

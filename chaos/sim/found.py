@@ -15,8 +15,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import LATEST_GUESTS, Plan, make_plan, with_guests
+from holdfast.chaos.sim.plan import LATEST_GUESTS, Plan
 from holdfast.chaos.sim.planfile import from_line, to_line
+from holdfast.chaos.sim.planner import make_plan, with_guests
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import SABOTAGES, Sabotage
 from holdfast.chaos.sim.seeds import quiet

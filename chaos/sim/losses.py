@@ -9,13 +9,10 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from holdfast.chaos.sim.changes import draw_fault
 from holdfast.chaos.sim.fault import Fault
-
-if TYPE_CHECKING:
-    from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.plan import Plan
 
 #: Kinds of losses, and the share of the plans that have each. The last two need members that change.
 LOSSES: dict[str, float] = {

@@ -6,8 +6,8 @@ client or the disk replaced by a careless one for the length of a run. No check
 knows what is planted.
 
 Chance seldom brings the moment at which a missing cure does harm. Where it does not, a fault of several steps
-does (``echo``, ``outrun``, ``lost_handover``, ``lull`` in ``nemesis.py``), and a theme in ``plan.py`` gives
-it room. A cure that another mechanism covers is planted together with what uncovers it, which has to be
+does (``echo``, ``outrun``, ``lost_handover``, ``lull`` in ``nemesis.py``), and a theme in ``planner.py``
+gives it room. A cure that another mechanism covers is planted together with what uncovers it, which has to be
 harmless by itself.
 """
 

@@ -12,7 +12,7 @@ import grpc
 from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.chaos.sim.loop import Loops, SimLoop
 from holdfast.chaos.sim.network import address_of, peer_address_of
-from holdfast.chaos.sim.rpc import ClientNetwork, SimServer
+from holdfast.chaos.sim.rpc import ClientNetwork, SimServer, open_channel
 from holdfast.client.client import Client
 from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.effects import Effects, Observer
@@ -145,7 +145,7 @@ class NodeProcess:
             engine,
             node.clock,
             "sim",
-            connect=partial(front.clients.channel, node.node_id, loop),
+            connect=partial(open_channel, front.clients, node.node_id, loop),
             delivery=front.delivery,
         )
         self.services = NodeServices(
@@ -324,7 +324,7 @@ class ClientProcess:
 
     def channel(self, address: str, credentials: grpc.ChannelCredentials | None = None) -> grpc.aio.Channel:
         """Make a channel, for calls that the client library does not make."""
-        return self._front.clients.channel(self.name, self.loop, address, CHANNEL_OPTIONS)
+        return open_channel(self._front.clients, self.name, self.loop, address, CHANNEL_OPTIONS)
 
     def kill(self) -> None:
         """Die without a goodbye; not to be called from within the process itself."""

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from holdfast.chaos.checker.delivery_events import GroupDefined, Handed, SessionOver, Told
-from holdfast.chaos.sim.plan import make_plan
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.chaos.sim.workers import Worker

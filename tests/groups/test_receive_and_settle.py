@@ -15,7 +15,7 @@ import pytest
 from holdfast.chaos.checker.delivery_events import Handed, Received, Told
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.callers import Caller, Calls
-from holdfast.chaos.sim.plan import make_plan
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.rpc.services.consume.receive_tokens import decode

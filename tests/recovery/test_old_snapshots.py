@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.sim.network import address_of, peer_address_of
-from holdfast.chaos.sim.plan import Plan, make_plan
+from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.rollbacks import Rollbacks
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import NONE

@@ -3,7 +3,8 @@
 import pytest
 
 from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.plan import Plan, make_plan
+from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.levels import LATEST
 

@@ -5,7 +5,8 @@ flow control, deadlines, statuses with their metadata, what cancelling does at
 both ends, refused and hanging connections, and keepalive.
 """
 
+from holdfast.chaos.sim.rpc.channel import open_channel
 from holdfast.chaos.sim.rpc.network import ClientNetwork
 from holdfast.chaos.sim.rpc.server import SimServer
 
-__all__ = ["ClientNetwork", "SimServer"]
+__all__ = ["ClientNetwork", "SimServer", "open_channel"]

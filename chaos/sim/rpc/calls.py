@@ -6,17 +6,14 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import grpc
 
+from holdfast.chaos.sim.loop import SimLoop
+from holdfast.chaos.sim.rpc.network import ClientNetwork, ServerEnd, Wire
 from holdfast.chaos.sim.rpc.status import OK, OVERHEAD, WINDOW, Metadata, Status
 from holdfast.chaos.sim.world import Entry, World
-
-if TYPE_CHECKING:
-    from holdfast.chaos.sim.rpc.channel import SimChannel
-    from holdfast.chaos.sim.rpc.network import Wire
-    from holdfast.chaos.sim.rpc.server import ServerCall
 
 EOF: Any = grpc.aio.EOF  # type: ignore[attr-defined]
 
@@ -25,12 +22,21 @@ def as_metadata(pairs: Metadata) -> grpc.aio.Metadata:
     return grpc.aio.Metadata(*pairs)
 
 
+class Channel(Protocol):
+    """Says what a call needs of its channel."""
+
+    network: ClientNetwork
+    loop: SimLoop
+
+    def ended(self, call: ClientCall) -> None: ...
+
+
 class ClientCall:
     """What calls of all kinds have in common."""
 
     def __init__(
         self,
-        channel: SimChannel,
+        channel: Channel,
         path: str,
         deserialize: Any,
         timeout: float | None,
@@ -45,7 +51,7 @@ class ClientCall:
         self._status: Status | None = None
         self._cancelled = False
         self._wire: Wire | None = None
-        self._peer: ServerCall | None = None
+        self._peer: ServerEnd | None = None
         self._ended: asyncio.Future[None] | None = None
         self._callbacks: list[Callable[[Any], None]] = []
         self._timer: Entry | None = None
@@ -165,7 +171,7 @@ class UnaryCall(ClientCall):
 
     def __init__(
         self,
-        channel: SimChannel,
+        channel: Channel,
         path: str,
         deserialize: Any,
         timeout: float | None,
@@ -210,7 +216,7 @@ class StreamCall(ClientCall):
 
     def __init__(
         self,
-        channel: SimChannel,
+        channel: Channel,
         path: str,
         deserialize: Any,
         timeout: float | None,

@@ -5,16 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, cast
 
 import grpc
 
 from holdfast.chaos.sim.loop import SimLoop
 from holdfast.chaos.sim.rpc.calls import ClientCall, StreamCall, UnaryCall
+from holdfast.chaos.sim.rpc.network import ClientNetwork, Wire
 from holdfast.chaos.sim.rpc.status import UNAVAILABLE, Status
-
-if TYPE_CHECKING:
-    from holdfast.chaos.sim.rpc.network import ClientNetwork, Wire
 
 _REFUSED = (
     "failed to connect to all addresses; last error: UNKNOWN: {address}: "
@@ -24,6 +22,13 @@ _TIMED_OUT = (
     "failed to connect to all addresses; last error: UNKNOWN: {address}: "
     "Failed to connect to remote host: Timeout occurred: FD Shutdown"
 )
+
+
+def open_channel(
+    network: ClientNetwork, client: str, loop: SimLoop, address: str, options: Iterable[tuple[str, Any]] = ()
+) -> grpc.aio.Channel:
+    """Return a channel like those of ``grpc.aio.insecure_channel``."""
+    return cast(grpc.aio.Channel, SimChannel(network, client, loop, address, options))
 
 
 class SimChannel:
@@ -170,7 +175,7 @@ class SimChannel:
         waiting, self._waiting = self._waiting, []
         if state == "yes":
             self._backoff = self._first
-            self._wire = wire = network.connect(self)
+            self._wire = wire = network.connect(self.client, self.address, self._lost)
             for call in waiting:
                 if not call.done():
                     call.connected(wire)
@@ -182,6 +187,6 @@ class SimChannel:
         for call in waiting:
             call.broken(Status(UNAVAILABLE, self._last_failure))
 
-    def lost(self, wire: Wire) -> None:
+    def _lost(self, wire: Wire) -> None:
         if self._wire is wire:
             self._wire = None

@@ -2,26 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, cast
+from typing import Any, Literal, Protocol
 
-import grpc
-
-from holdfast.chaos.sim.loop import SimLoop
-from holdfast.chaos.sim.rpc.channel import SimChannel
 from holdfast.chaos.sim.rpc.status import UNAVAILABLE, Status
 from holdfast.chaos.sim.world import World
-
-if TYPE_CHECKING:
-    from holdfast.chaos.sim.rpc.calls import ClientCall
-    from holdfast.chaos.sim.rpc.server import ServerCall, SimServer
 
 #: When a silent peer is given up (seconds after the silence began): by clients, by servers.
 CLIENT_KEEPALIVE = (10.0, 15.0)
 SERVER_KEEPALIVE = (15.0, 20.0)
 
 Link = Literal["silent", "refused"]
+
+
+class ClientEnd(Protocol):
+    """Stands for the client's end of a call."""
+
+    def broken(self, status: Status) -> None: ...
+
+
+class ServerEnd(Protocol):
+    """Stands for the server's end of a call."""
+
+    def message(self, raw: bytes) -> None: ...
+
+    def was_read(self, size: int) -> None: ...
+
+    def half_close(self) -> None: ...
+
+    def client_closed(self) -> None: ...
+
+
+class Server(Protocol):
+    """Accepts the calls that arrive at an address."""
+
+    address: str
+
+    def accept(self, wire: Wire, call: Any, request: bytes | None) -> ServerEnd | None: ...
 
 
 class ClientNetwork:
@@ -32,7 +50,7 @@ class ClientNetwork:
         self.rng = world.stream("client-network")
         self.latency = (0.0002, 0.0008)
         self.messages = 0
-        self._servers: dict[str, SimServer] = {}
+        self._servers: dict[str, Server] = {}
         self._cuts: dict[tuple[str, str], Link] = {}
         self._frozen: set[str] = set()
         self._silent: set[str] = set()
@@ -40,7 +58,7 @@ class ClientNetwork:
 
     # -- processes come and go -------------------------------------------------------
 
-    def serve(self, server: SimServer) -> None:
+    def serve(self, server: Server) -> None:
         """A node's process listens."""
         self._servers[server.address] = server
         self._silent.discard(server.address)
@@ -111,14 +129,9 @@ class ClientNetwork:
 
     # -- for channels ---------------------------------------------------------------------------
 
-    def channel(
-        self, client: str, loop: SimLoop, address: str, options: Iterable[tuple[str, Any]] = ()
-    ) -> grpc.aio.Channel:
-        """A channel as ``grpc.aio.insecure_channel`` makes them."""
-        return cast(grpc.aio.Channel, SimChannel(self, client, loop, address, options))
-
-    def connect(self, channel: SimChannel) -> Wire:
-        wire = Wire(self, channel, self._servers[channel.address])
+    def connect(self, client: str, address: str, on_lost: Callable[[Wire], None]) -> Wire:
+        """Open a connection. ``on_lost`` is called when the client's end closes."""
+        wire = Wire(self, client, self._servers[address], on_lost)
         self._wires[wire] = None
         return wire
 
@@ -136,19 +149,21 @@ class ClientNetwork:
 class Wire:
     """One connection: what is sent on it arrives in order, or never."""
 
-    def __init__(self, network: ClientNetwork, channel: SimChannel, server: SimServer) -> None:
+    def __init__(
+        self, network: ClientNetwork, client: str, server: Server, on_lost: Callable[[Wire], None]
+    ) -> None:
         self.network = network
         self.world = network.world
-        self.channel = channel
         self.server = server
-        self.client = channel.client
-        self.address = channel.address
+        self.client = client
+        self.address = server.address
         self.silent = False
         self.server_silent = False
         self.client_up = True
         self.server_up = True
-        self.client_calls: dict[ClientCall, None] = {}
-        self.server_calls: dict[ServerCall, None] = {}
+        self.client_calls: dict[ClientEnd, None] = {}
+        self.server_calls: dict[ServerEnd, None] = {}
+        self._on_lost = on_lost
         self._last = [0.0, 0.0]
         self._lanes = (f"{self.client} > {self.address}", f"{self.address} > {self.client}")
         self._held: list[Callable[[], None]] = []
@@ -205,7 +220,7 @@ class Wire:
             self._send(0, partial(self._at_server, self.end_server))
             self.client_up = False
             self.client_calls.clear()
-            self.channel.lost(self)
+            self._on_lost(self)
             if not self.server_up:
                 self.network.forget(self)
 
@@ -218,7 +233,7 @@ class Wire:
         if not self.client_up:
             return
         self.client_up = False
-        self.channel.lost(self)
+        self._on_lost(self)
         for call in list(self.client_calls):
             call.broken(status)
         self.client_calls.clear()

@@ -6,16 +6,14 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 import grpc
 
 from holdfast.chaos.sim.loop import SimLoop
 from holdfast.chaos.sim.rpc.calls import ClientCall, StreamCall, UnaryCall
+from holdfast.chaos.sim.rpc.network import Wire
 from holdfast.chaos.sim.rpc.status import OK, OVERHEAD, WINDOW, Metadata, Status
-
-if TYPE_CHECKING:
-    from holdfast.chaos.sim.rpc.network import Wire
 
 
 class _CallDetails(NamedTuple):
@@ -206,7 +204,7 @@ class ServerCall:
         return self._call.time_remaining()
 
     def peer(self) -> str:
-        return f"ipv4:{self._call._channel.client}"
+        return f"ipv4:{self._wire.client}"
 
     def invocation_metadata(self) -> Metadata:
         return self._call.metadata

@@ -9,7 +9,8 @@ import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.network import SimTransport
-from holdfast.chaos.sim.plan import SETTINGS, make_plan
+from holdfast.chaos.sim.plan import SETTINGS
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.ports import PeerMessage, TransportEvent
 from holdfast.cluster.raft.settings import EngineSettings

@@ -11,7 +11,8 @@ import pytest
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.order import TOLD, Moments
-from holdfast.chaos.sim.plan import LONGEST, Order, make_plan
+from holdfast.chaos.sim.plan import LONGEST, Order
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.services import Front, _Sink
 from holdfast.chaos.sim.world import BEGIN, TICKS, World

@@ -6,7 +6,8 @@ from holdfast.chaos.checker.cut_events import MergedRead
 from holdfast.chaos.checker.history import Outcome, Publish
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import GUEST_LEVELS, GUESTS, LATEST_GUESTS, Plan, make_plan
+from holdfast.chaos.sim.plan import GUEST_LEVELS, GUESTS, LATEST_GUESTS, Plan
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.chaos.sim.world import BEGIN

@@ -9,8 +9,9 @@ import pytest
 from holdfast.chaos.sim.changes import CHANGES
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import SETTINGS, Order, Plan, make_plan
+from holdfast.chaos.sim.plan import SETTINGS, Order, Plan
 from holdfast.chaos.sim.planfile import from_line, read_plans, to_line
+from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.shrink import shrink
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.cluster.levels import LATEST
