@@ -468,7 +468,7 @@ def _merge(into: dict[str, Any], values: Mapping[str, Any], source: str) -> None
 
 
 def _read_sizes(data: Mapping[str, Any], kind: type[msgspec.Struct], where: str) -> dict[str, Any]:
-    """The same values, with numbers of bytes for sizes like 10GB."""
+    """Return the same values, with sizes such as 10GB converted to bytes."""
     found = dict(data)
     for field in msgspec.structs.fields(kind):
         value = found.get(field.name)

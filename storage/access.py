@@ -1,4 +1,4 @@
-"""Who may do what, and the tokens by which callers prove who they are."""
+"""Stores the grants, and the tokens by which callers prove who they are."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _SEPARATOR = b"\0"  # No name contains this byte.
 
 
 class GrantRow(msgspec.Struct, frozen=True, gc=False):
-    """What an identity may do; ``action`` is its number in access.proto."""
+    """Says what an identity may do. ``action`` is its number in access.proto."""
 
     identity: str
     action: int

@@ -57,7 +57,7 @@ _Bytes = bytes  # PartitionState has a field of that name
 
 
 class IndexRow(msgspec.Struct, frozen=True, gc=False):
-    """One batch: its offsets, its times, and where it lies."""
+    """Holds the offsets and times of one batch, and where its bytes lie."""
 
     base_offset: int
     count: int

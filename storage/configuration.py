@@ -23,7 +23,7 @@ _NOTE = struct.Struct(">QI")
 
 
 class StoredConfiguration(msgspec.Struct, frozen=True, gc=False):
-    """A configuration entry: its log index and its content."""
+    """Holds the log index and the content of a configuration entry."""
 
     index: int
     content: bytes

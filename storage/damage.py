@@ -1,4 +1,4 @@
-"""What is wrong with a stored row, in one error: which row, and what can be done."""
+"""Makes the error for a damaged row, which names the row and says what can be done."""
 
 from __future__ import annotations
 

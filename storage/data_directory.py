@@ -1,4 +1,4 @@
-"""A node's data directory: who may use it, and which environment is in use.
+"""Locks a broker's data directory, and says which of its environments is in use.
 
 ::
 
@@ -38,7 +38,7 @@ _ENVIRONMENT_FILES = ("data.mdb", "lock.mdb", AHEAD_NAME)
 
 
 class DataDirectory(Housing):
-    """An exclusively locked data directory.
+    """Holds the exclusive lock on a data directory.
 
     Args:
         path: the directory, which is created if it is missing.

@@ -22,7 +22,7 @@ EMPTY_DIGEST = bytes(16)
 
 
 class Recomputed(NamedTuple):
-    """A digest worked out from the bytes of batches.
+    """Holds a digest that was computed from the bytes of batches.
 
     Attributes:
         digest: equal to ``PartitionState.digest`` when these are the batches that were appended.

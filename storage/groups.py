@@ -42,7 +42,7 @@ class GroupRow(msgspec.Struct, frozen=True, gc=False):
 
 
 class CommittedOffset(msgspec.Struct, frozen=True, gc=False):
-    """A group's place in a partition: the offset of the next record to deliver."""
+    """Holds a group's position in a partition, which is the offset of the next record to deliver."""
 
     topic_id: int
     partition: int

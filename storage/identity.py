@@ -1,4 +1,4 @@
-"""Whose data this is: format version, cluster and node, checked at every start."""
+"""Stores the format version, the cluster and the broker of the data, and checks them at every start."""
 
 from __future__ import annotations
 

@@ -27,12 +27,12 @@ _ROW = struct.Struct(">16sQI")
 
 
 class Incarnation(msgspec.Struct, frozen=True, gc=False):
-    """A data directory.
+    """Identifies a data directory.
 
     Attributes:
         directory: its name, 16 bytes.
         starts: how often a broker has started on it.
-        made_at_level: the highest feature level of the release that made it; 0: not known.
+        made_at_level: the highest feature level of the release that made it, or 0 if unknown.
     """
 
     directory: bytes

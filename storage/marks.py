@@ -28,7 +28,7 @@ TRANSACTIONS = 0
 
 
 class Mark(msgspec.Struct, frozen=True, gc=False):
-    """Where the record of an idempotency key lies."""
+    """Says where the record of an idempotency key lies, and when the key expires."""
 
     expires_us: int
     partition: int

@@ -18,7 +18,7 @@ KEY = b"raft.member"
 
 
 class Membership(Enum):
-    """What a node knows of its past; the values are stored."""
+    """Says what a broker knows of its past. The values are stored."""
 
     NEW = b"\x01"  # The node started empty, and has not heard that the cluster already exists.
     REJOINING = b"\x02"  # The node lacks its earlier data, and knows that the cluster already exists.

@@ -1,4 +1,4 @@
-"""The store port in memory: for the simulator and for tests.
+"""Implements the store's port in memory, for the simulator and for tests.
 
 It keeps the port's contract (snapshots, one writer, atomic commits) and can
 lose what a power cut loses. Tables are changed in place with an undo log, so a
@@ -21,13 +21,13 @@ _UNBOUNDED = 1 << 62
 
 
 class _Spoiled(bytes):
-    """A value whose seal would not match: stands for the sealed row of a real store."""
+    """Marks a value as damaged, like a row of a real store whose seal does not match."""
 
     __slots__ = ()
 
 
 class _Rows:
-    """One table: a dict for the values, a sorted list for the order."""
+    """Holds one table, as a dict for the values and a sorted list for the order."""
 
     __slots__ = ("keys", "pins", "values")
 
@@ -163,7 +163,7 @@ class _MemoryWriter(_View, Writer):
 
 
 class MemoryStore:
-    """``Store`` in memory.
+    """Implements ``Store`` in memory.
 
     Args:
         quota_bytes: the bound ``usage`` reports.

@@ -20,7 +20,7 @@ ChunkSource = Callable[[ChunkRow], Sequence[IndexRow]]
 
 
 class Table(Enum):
-    """The tables of one replication group; ``value`` is the name on disk.
+    """Names the tables of one replication group. ``value`` is the name on disk.
 
     Keys are at most 511 bytes and ordered as bytes; integers in keys are
     big-endian so that byte order is numeric order. The row formats live in the
@@ -158,7 +158,7 @@ class Usage:
 
 
 class Staged(Protocol):
-    """A fresh, empty environment being filled, to replace the store's whole content.
+    """Fills a fresh environment, which then replaces the store's whole content.
 
     Used by the thread that owns the store's writer.
     """

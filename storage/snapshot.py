@@ -1,4 +1,4 @@
-"""The whole state as a stream, and the stream as a fresh environment.
+"""Writes the whole state as a stream, and loads such a stream into a fresh environment.
 
 A replica that is too far behind for the log gets everything: the state as one
 read transaction sees it, and of the journal just the rows the state refers to.
@@ -85,7 +85,7 @@ _COMMIT_BYTES = 8 << 20
 
 
 class SnapshotPoint(msgspec.Struct, frozen=True, gc=False):
-    """The last log entry a snapshot covers."""
+    """Names the last log entry that a snapshot covers."""
 
     last_index: int
     last_term: int

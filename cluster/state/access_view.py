@@ -54,7 +54,7 @@ def read_token(r: Reader, token_id: str) -> log_pb2.TokenRow | None:
 
 
 class Rules:
-    """Who may do what, as worked out from grants; safe to use from any thread."""
+    """Decides from the grants who may do what. Any thread may use it."""
 
     def __init__(self, grants: Iterable[Grant]) -> None:
         self._grants: dict[tuple[str, str], _Patterns] = {}

@@ -59,7 +59,7 @@ class ProducersExpired:
 
 @dataclass(frozen=True, slots=True)
 class OperationRefused:
-    """An operation ended in an error; ``kind`` is its name in log.proto."""
+    """Reports that an operation ended in an error. ``kind`` is its name in log.proto."""
 
     kind: str
     reason: str

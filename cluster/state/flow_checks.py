@@ -15,7 +15,7 @@ from holdfast.v1 import log_pb2
 
 
 class Place(Protocol):
-    """A partition named in an operation."""
+    """Stands for a partition that an operation names."""
 
     @property
     def topic_id(self) -> int: ...

@@ -1,4 +1,4 @@
-"""What becomes of a record that is not settled: the rules of one retry item. Pure."""
+"""Decides what one retry item does to an unsettled record. The functions are pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The records of a group that wait for another attempt or are parked, page by page."""
+"""Lists, page by page, the records of a group that wait for another attempt or are parked."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _LAST_OFFSET = (1 << 64) - 1
 
 
 class Waiting(NamedTuple):
-    """One record."""
+    """Holds one record that waits for another attempt or is parked."""
 
     topic: str
     place: Place

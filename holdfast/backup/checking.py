@@ -20,11 +20,11 @@ Report = Callable[[int], None]
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """What a check has found.
+    """Holds the result of checking a backup.
 
     Attributes:
-        points, files, bytes: how much there is.
-        problems: one line each; none: the backup is whole.
+        points, files, bytes: the size of the backup.
+        problems: one line for each problem. Without any, the backup is whole.
     """
 
     points: int
@@ -110,7 +110,7 @@ def _check_references(target: Target, point: Point, present: _Runs) -> Iterator[
 
 
 class _Runs:
-    """A set of numbers that are added in order, mostly without gaps."""
+    """Holds a set of numbers that are added in order, mostly without gaps."""
 
     def __init__(self) -> None:
         self._starts: list[int] = []

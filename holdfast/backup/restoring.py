@@ -64,16 +64,16 @@ Report = Callable[[int], None]
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """What a restore has made.
+    """Describes the data that a restore has made.
 
     Attributes:
-        index: the log entry behind which the state was.
+        index: the last log entry that the restored state includes.
         time_us: when that entry was appended, in microseconds since the Unix epoch.
         checked: the log index of the last backup point whose digests the restored data was compared with.
-        partitions: how many there are.
-        records: how many they hold.
+        partitions: the number of partitions.
+        records: the number of records.
         cluster: the id of the cluster that the data belongs to now.
-        tokens: that work again, those among them that were revoked since.
+        tokens: the tokens that work again, including those that were revoked after the backup.
         delayed: the delayed records that wait.
         overdue: the delayed records that are due by now, which the broker delivers when it starts.
         erased: the records that were removed, because their keys were erased after that log entry.
@@ -257,7 +257,7 @@ class _Restoring:
         return self._time_us, self._checked
 
     def _load(self) -> None:
-        """The state of the base: its tables, and the log entries that they refer to."""
+        """Load the base point's tables, and the log entries that they refer to."""
         importer = snapshot.Importer(self._store)
         try:
             for piece in read_tables(self._target, self._base.tables):
@@ -282,7 +282,7 @@ class _Restoring:
         self._store.commit()
 
     def _apply(self) -> None:
-        """What came between the base and the wanted entry."""
+        """Apply the log entries from the base point up to the wanted entry."""
         store = self._store
         size = 0
         last = self._base.index
@@ -365,7 +365,7 @@ def _check_digests(r: Reader, point: Point) -> None:
 
 
 def _difference(found: Sequence[Digest], wanted: Sequence[Digest]) -> str:
-    """The first partition that differs, in words; empty: none."""
+    """Name a partition that differs, or return an empty string if none does."""
     for one in set(found) ^ set(wanted):
         return f"topic {one.topic} partition {one.partition}"
     return ""

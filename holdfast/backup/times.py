@@ -1,4 +1,4 @@
-"""The log index at which a cluster was at a time."""
+"""Finds the log index at which a cluster was at a given time."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from holdfast.errors import StorageError
 
 
 def index_at(catalog: Catalog, time: Time) -> int:
-    """The last entry that had been appended by then.
+    """Return the index of the last entry that had been appended by a given time.
 
     Args:
-        time: with a time zone, or in microseconds since the Unix epoch.
+        time: a datetime with a time zone, or microseconds since the Unix epoch.
 
     Raises:
-        StorageError: the backup does not reach back, or on, to this time.
+        StorageError: the backup does not cover this time.
     """
     wanted = moment_us(time, "time", time_ns() // 1000)
     ranges = catalog.ranges()
@@ -46,5 +46,5 @@ def index_at(catalog: Catalog, time: Time) -> int:
 
 
 def shown(time_us: int) -> str:
-    """A time for people, in UTC."""
+    """Format a time for a message, in UTC."""
     return moment(time_us).isoformat(timespec="milliseconds").replace("+00:00", "Z")

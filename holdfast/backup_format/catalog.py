@@ -1,4 +1,4 @@
-"""What a target holds: backup points, the files of each, and the log indexes that can be restored.
+"""Lists what a target holds: backup points, their files, and the log indexes that can be restored.
 
 Files are named by their content (``layout.py``). A point names the files that it added: the log of a point is
 that of all points up to it.
@@ -21,13 +21,13 @@ from holdfast.v1 import cluster_pb2
 
 logger = logging.getLogger("holdfast.backup.catalog")
 
-#: Of the files. A program reads those up to its own.
+#: The version of the files' format. A program reads this version and earlier ones.
 FORMAT = 1
 
 _POINTS = "points/"
 _ERASURES = "erasures/"
 
-#: With more points the next backup reads only those since the last tables.
+#: If a target has more points, a backup reads only those since the last point with tables.
 _MANY = 200
 #: After so many points without tables, the next backup copies the tables.
 _MAX_WITHOUT_TABLES = 200
@@ -38,11 +38,11 @@ _T = TypeVar("_T", bound=msgspec.Struct)
 
 
 class DamagedFileError(StorageError):
-    """A file of a backup is not what was written."""
+    """Says that a file of a backup differs from what was written."""
 
 
 class File(msgspec.Struct, frozen=True, kw_only=True):
-    """A file of a backup: its name, size and SHA-256."""
+    """Holds the name, size and SHA-256 of a backup's file."""
 
     name: str
     bytes: int
@@ -50,14 +50,14 @@ class File(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Segment(File, frozen=True, kw_only=True):
-    """A file of log entries.
+    """Describes a file of log entries.
 
     Attributes:
-        first, last: log indexes.
-        unbroken: no entry is missing from ``first`` to here.
+        first, last: the log indexes of the first and the last entry.
+        unbroken: no entry is missing from ``first`` to this index.
         first_time_us: the earliest time at which an entry was appended; 0: none has a time.
         last_time_us: when the last entry with a time was appended; 0: none has a time.
-        crc32c: of the last entry, as it is stored; 0: a vacuum has stripped that entry.
+        crc32c: the checksum of the last entry, as it is stored; 0 if a vacuum has stripped that entry.
     """
 
     first: int
@@ -70,7 +70,7 @@ class Segment(File, frozen=True, kw_only=True):
 
 
 class Digest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A partition as it was at a point."""
+    """Describes a partition as it was at a backup point."""
 
     topic: str
     partition: int
@@ -87,15 +87,15 @@ class Digest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Point(msgspec.Struct, frozen=True, kw_only=True):
-    """The state behind one log entry.
+    """Describes the state that a backup holds after one log entry.
 
     Attributes:
-        index, term: of the entry.
+        index, term: the position of that entry.
         time_us: when the copy was taken, by the clock of the broker.
-        entry_time_us: when the last entry up to it was appended.
+        entry_time_us: when the last entry up to this one was appended.
         history: names the history of the log, as hexadecimal digits; empty: it has no name.
-        release: of the broker.
-        tables: pieces of the tables, in order; empty: the log leads here from the point before.
+        release: the broker's release.
+        tables: pieces of the tables, in order; empty if a restore replays the log from an earlier point.
         log: the files of log entries that were added.
         erasures: the first and the last number of the erasures that the broker kept.
         objects: the first and the last number of each run of archive objects that hold its records.
@@ -143,7 +143,7 @@ class Range(NamedTuple):
 
 
 class Marker(msgspec.Struct, frozen=True, kw_only=True):
-    """Whose backup a target holds."""
+    """Identifies the cluster whose backup a target holds."""
 
     format: int
     cluster: str
@@ -160,21 +160,21 @@ class _Sealed(msgspec.Struct, frozen=True):
 
 
 class Catalog:
-    """The points of a target, oldest first.
+    """Reads and updates the backup points of a target, oldest first.
 
     Args:
         recent: read no more points than the next backup needs, when there are many.
 
     Attributes:
-        marker: whose backup it is; None: the target is empty.
+        marker: identifies the cluster; None if the target is empty.
         marker_lost: the marker's file is damaged or missing, and ``marker`` is taken from the last point.
-        points: those that can be read.
-        damaged: names of those that cannot.
-        whole: all have been read.
+        points: the points that can be read.
+        damaged: the file names of the points that cannot be read.
+        whole: all points have been read.
 
     Raises:
         FailedPreconditionError: the target holds other files.
-        StorageError: it cannot be read, or was written by a newer version.
+        StorageError: the target cannot be read, or was written by a newer version.
     """
 
     def __init__(self, target: Target, *, recent: bool = False) -> None:
@@ -215,10 +215,10 @@ class Catalog:
 
     @classmethod
     def existing(cls, target: Target, *, recent: bool = False) -> Catalog:
-        """The catalog of a target that has points.
+        """Open the catalog of a target that holds at least one backup point.
 
         Raises:
-            StorageError: it has none, or one is damaged.
+            StorageError: the target has no point, or a point is damaged.
         """
         found = cls(target, recent=recent)
         if found.marker is None:
@@ -335,8 +335,8 @@ class Catalog:
                 )
 
     def log(self) -> list[Segment]:
-        """The log entries of all points, in order, as far as their files are there."""
-        # A run that ended while it replaced a point has left two that name the same files.
+        """Return the log files of all points in order, without the files that are missing."""
+        # If a backup stopped while it replaced a point, two points name the same files.
         segments = {segment.name: segment for point in self.points for segment in point.log}
         return ordered(segment for name, segment in segments.items() if name in self.names)
 
@@ -376,11 +376,11 @@ class Catalog:
             yield int(name[len(_ERASURES) : -len(".json")]), _read(self.target, name, _Erasure).definition
 
     def has_tables(self, point: Point) -> bool:
-        """Whether a restore can begin at a point."""
+        """Return whether a point has all its table files, so that a restore can begin there."""
         return bool(point.tables) and all(file.name in self.names for file in point.tables)
 
     def ranges(self) -> list[Range]:
-        """What can be restored, oldest first."""
+        """Return the ranges of log indexes that can be restored, oldest first."""
         segments = self.log()
         found: list[Range] = []
         for base in self.points:
@@ -398,10 +398,10 @@ class Catalog:
         return found
 
     def newest(self) -> int:
-        """The last log index that can be restored.
+        """Return the last log index that can be restored.
 
         Raises:
-            StorageError: there is none.
+            StorageError: no index can be restored.
         """
         ranges = self.ranges()
         if not ranges:
@@ -411,17 +411,17 @@ class Catalog:
         return ranges[-1].last
 
     def base_of(self, index: int) -> Point:
-        """The newest point with tables from which the log leads to ``index``.
+        """Return the newest point with tables from which the log leads to ``index``.
 
         Raises:
-            StorageError: it cannot be restored; says what can.
+            StorageError: the index cannot be restored. The message names those that can.
         """
         if any(found.first <= index <= found.last for found in self.ranges()):
             return next(p for p in reversed(self.points) if p.index <= index and self.has_tables(p))
         raise StorageError(f"the backup at {self.target} does not hold log index {index}; {self.offer()}")
 
     def offer(self) -> str:
-        """What can be restored, in words."""
+        """Describe the newest ranges that can be restored, for an error message."""
         spans = [str(r.first) if r.first == r.last else f"{r.first} to {r.last}" for r in self.ranges()[-5:]]
         return f"it holds {', '.join(spans)}"
 
@@ -445,7 +445,7 @@ def ordered(segments: Iterable[Segment]) -> list[Segment]:
 
 
 def unbroken_from(segments: Sequence[Segment], first: int) -> int:
-    """The last log index up to which no entry is missing from ``first`` on; ``first - 1``: that one is."""
+    """Return the last index of the unbroken log from ``first``, or ``first - 1`` if that entry is missing."""
     reached = first - 1
     for segment in segments:
         if segment.first > reached + 1:

@@ -26,7 +26,7 @@ from holdfast.errors import CorruptBatchError, StorageError
 from holdfast.file_stores.layout import LOG_NAME
 from holdfast.file_stores.port import Target
 
-#: Content of one file, about, before it is compressed; a larger entry makes a larger file.
+#: A file holds about this many bytes before compression. A larger entry makes a larger file.
 FILE_BYTES = 16 << 20
 _LEVEL = 1
 _READ_BYTES = 1 << 20
@@ -40,7 +40,7 @@ _STRIPPED = 5
 
 
 class Entry(NamedTuple):
-    """A log entry as it is stored; ``time_us`` 0: it has none."""
+    """Holds a log entry as it is stored. ``time_us`` is 0 if the entry has no time."""
 
     log_index: int
     time_us: int
@@ -62,7 +62,7 @@ def check_entry(entry: Entry) -> None:
 
 
 class _Compressed:
-    """A file that is being filled; memory holds it compressed."""
+    """Collects the content of a file in memory, compressed."""
 
     def __init__(self) -> None:
         self._compressor = zstandard.ZstdCompressor(level=_LEVEL, write_checksum=True).compressobj()
@@ -89,7 +89,7 @@ class LogWriter:
     def __init__(self, target: Target, file_bytes: int = FILE_BYTES) -> None:
         self._target = target
         self._file_bytes = file_bytes
-        #: What has been written.
+        #: The files that have been written.
         self.segments: list[Segment] = []
         self._file: _Compressed | None = None
         self._facts = _Facts()
@@ -121,7 +121,7 @@ class LogWriter:
 
 
 class _Facts:
-    """What is noted of a file of log entries."""
+    """Collects the indexes, times and checksum that describe a file of log entries."""
 
     def __init__(self) -> None:
         self.first = self.last = self.unbroken = self.entries = 0
@@ -163,7 +163,7 @@ class TableWriter:
         self._target = target
         self._file_bytes = file_bytes
         self._file: _Compressed | None = None
-        #: What has been written.
+        #: The files that have been written.
         self.files: list[File] = []
 
     def add(self, data: bytes) -> None:
@@ -189,7 +189,7 @@ class TableWriter:
 
 
 def find_segment(target: Target, name: str) -> Segment | None:
-    """What a file of log entries holds that no point names; None: it is damaged, or none.
+    """Describe a log file that no point names. Return None if it is damaged or is no log file.
 
     Raises:
         StorageError: the target cannot be read.
@@ -207,13 +207,13 @@ def find_segment(target: Target, name: str) -> Segment | None:
 
 
 def first_of(name: str) -> int:
-    """The first log index of a file of log entries, by its name."""
+    """Return the first log index that a log file's name states, or 0 for another name."""
     match = LOG_NAME.fullmatch(name)
     return 0 if match is None else int(match[1])
 
 
 def read_log(target: Target, segments: Sequence[Segment], first: int, last: int) -> Iterator[Entry]:
-    """The entries from ``first`` to ``last`` that the files hold, each once and in order.
+    """Yield the entries from ``first`` to ``last`` that the files hold, each once and in order.
 
     Raises:
         StorageError: a file is missing or damaged.
@@ -231,7 +231,7 @@ def read_log(target: Target, segments: Sequence[Segment], first: int, last: int)
 
 
 def read_tables(target: Target, files: Sequence[File]) -> Iterator[bytes]:
-    """The stream of a point's tables.
+    """Yield the decompressed content of a point's table files, in pieces.
 
     Raises:
         StorageError: a file is missing or damaged.
@@ -241,10 +241,10 @@ def read_tables(target: Target, files: Sequence[File]) -> Iterator[bytes]:
 
 
 def read_file(target: Target, file: File) -> bytes:
-    """A file as it was written.
+    """Read a file, and check its size and checksum.
 
     Raises:
-        StorageError: it is missing or damaged.
+        StorageError: the file is missing or damaged.
     """
     data = target.read(file.name)
     if len(data) != file.bytes or hashlib.sha256(data).hexdigest() != file.sha256:

@@ -1,4 +1,4 @@
-"""An authority that signs the certificates of brokers and clients."""
+"""Signs the certificates of brokers and clients."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from holdfast.errors import ConfigurationError, InvalidArgumentError
 
 AUTHORITY_DAYS = 3650
 DAYS = 365
-#: RFC 5280 gives a common name so many characters; `cryptography` counts bytes.
+#: RFC 5280 limits a common name to this many characters, but `cryptography` counts bytes.
 MAX_NAME_BYTES = 64
-#: How far a machine's clock may be behind ours, and still take a new certificate.
+#: A machine whose clock is this far behind still accepts a new certificate.
 _CLOCKS_APART = timedelta(hours=1)
-#: Programs on a broker's own machine reach it by these, and so do forwarded ports.
+#: Programs on a broker's own machine reach it by these names, and so do forwarded ports.
 _OWN_MACHINE = ("localhost", "127.0.0.1", "::1")
 
 
 @dataclass(frozen=True, slots=True)
 class Issued:
-    """A certificate, its key, and the authority that signed it, in PEM."""
+    """Holds a certificate, its key, and the certificate of the authority that signed it, in PEM."""
 
     cert: bytes
     key: bytes = field(repr=False)
@@ -81,10 +81,10 @@ class Authority:
 
     @classmethod
     def load(cls, cert: bytes, key: bytes) -> Self:
-        """An authority of its files' content.
+        """Load an authority from its certificate and key, in PEM.
 
         Raises:
-            ConfigurationError: they are damaged, do not belong together, or are no authority's.
+            ConfigurationError: the certificate or the key is damaged, or they do not belong together.
         """
         try:
             found = x509.load_pem_x509_certificate(cert)
@@ -97,21 +97,21 @@ class Authority:
 
     @property
     def cert(self) -> bytes:
-        """The certificate, in PEM: what others check signatures with."""
+        """Return the authority's certificate in PEM. Others check its signatures with it."""
         return self._cert.public_bytes(serialization.Encoding.PEM)
 
     @property
     def key(self) -> bytes:
-        """The key, in PEM: whoever has it can pose as anyone."""
+        """Return the authority's key in PEM. Anyone who has the key can take any identity."""
         return to_pem(self._key)
 
     @property
     def ends(self) -> datetime:
-        """When it loses its validity."""
+        """Return the time at which the authority's certificate expires."""
         return self._cert.not_valid_after_utc
 
     def renewed(self, *, ends: datetime | None = None) -> Authority:
-        """The same authority with a later end: what it has signed goes on to count."""
+        """Return the same authority with a later expiry. The certificates that it has signed stay valid."""
         validity = _validity(None, ends, AUTHORITY_DAYS)
         return Authority(_sign_itself(self._cert.subject, self._key, *validity), self._key)
 
@@ -202,7 +202,7 @@ class Authority:
 
 
 def to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """A key as its file has it."""
+    """Encode a private key as PEM, without encryption."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

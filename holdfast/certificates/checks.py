@@ -1,4 +1,4 @@
-"""What a certificate says, and what is wrong with it and its key."""
+"""Reads a certificate, and finds the faults of the certificate and its key."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from holdfast.certificates.chains import has_signed, is_authority, trusted_until
 from holdfast.common.key_kinds import fault_of_key_kind
 from holdfast.common.portability import mode_allows
 
-#: So long before its end a certificate is to be renewed.
+#: A certificate is due for renewal this long before it expires.
 SOON = timedelta(days=30)
 
 
 @dataclass(frozen=True, slots=True)
 class Looked:
-    """A certificate as a person wants to know it."""
+    """Holds the facts and faults of a certificate that the commands show."""
 
     name: str
     kind: Literal["authority", "broker", "client"]
@@ -31,14 +31,14 @@ class Looked:
     issuer: str
     begins: datetime
     ends: datetime
-    #: In words; none: it can be used.
+    #: The reasons why the certificate cannot be used.
     faults: tuple[str, ...]
-    #: It is to be renewed: in words, or empty.
+    #: A warning if the certificate is due for renewal.
     ends_soon: str = ""
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """All that a person should hear of."""
+        """Return the faults, followed by the warning that the certificate expires soon."""
         return (*self.faults, self.ends_soon) if self.ends_soon else self.faults
 
 
@@ -78,12 +78,12 @@ def look_at(cert: Path, key: Path | None, ca: Path | None, now: datetime) -> Loo
 
 
 def ends_soon(cert: Path, now: datetime) -> bool:
-    """Whether a certificate is to be renewed, or should have been."""
+    """Return whether a certificate has expired or is due for renewal."""
     return now > x509.load_pem_x509_certificate(cert.read_bytes()).not_valid_after_utc - SOON
 
 
 def a_host_of(pem: bytes) -> str:
-    """A name or an address for which a server's certificate counts; empty when it has none."""
+    """Return one host for which a server's certificate is valid, or an empty string if it names none."""
     hosts = _hosts(x509.load_pem_x509_certificates(pem)[0])
     return hosts[0].replace("*", "any") if hosts else ""
 

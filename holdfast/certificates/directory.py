@@ -1,4 +1,4 @@
-"""A directory with an authority and what it has issued: a folder for each broker and each client.
+"""Keeps an authority in a directory, with a folder of certificates for each broker and each client.
 
 ::
 
@@ -31,13 +31,13 @@ _AUTHORITY, _BROKERS, _CLIENTS = "authority", "brokers", "clients"
 _AUTHORITY_KEY = "ca.key"
 #: Keeps keys out of a repository that the directory happens to be in.
 _PRIVATE = {".gitignore": b"*\n"}
-#: What a name of a folder cannot have, or hides it.
+#: Matches the characters that a folder's name must escape. A leading dot would hide the folder.
 _UNFIT = re.compile(r"^\.|[/\\%]")
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Somebody's certificate: a folder."""
+    """Names the folder with the certificate of one broker or client."""
 
     kind: Kind
     name: str
@@ -45,7 +45,7 @@ class Entry:
 
 
 class CertificateDirectory:
-    """An authority's files, and those of all whom it has issued a certificate."""
+    """Manages the files of an authority, and those of its brokers and clients."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -82,7 +82,7 @@ class CertificateDirectory:
                 staged.issue_broker(node_id, hosts, days=days)
             for identity in clients:
                 staged.issue_client(identity, days=days)
-            # The authority last: without it the directory counts as unfinished.
+            # The authority comes last, because a directory without it counts as unfinished.
             for name in (_BROKERS, _CLIENTS, _AUTHORITY):
                 files.move_folder(staged.path / name, path / name)
         finally:
@@ -152,10 +152,10 @@ class CertificateDirectory:
         return self._write("client", identity, issued)
 
     def authority(self) -> Authority:
-        """The authority, to sign with.
+        """Load the authority, which signs certificates.
 
         Raises:
-            FailedPreconditionError: it, or its key, is not here.
+            FailedPreconditionError: the directory lacks the authority's certificate or key.
         """
         folder = self.path / _AUTHORITY
         if not (folder / files.CA).exists():
@@ -170,11 +170,11 @@ class CertificateDirectory:
 
     @property
     def authority_files(self) -> tuple[Path, Path]:
-        """The authority's certificate and key; either may be missing."""
+        """Return the paths of the authority's certificate and key. Either file may be missing."""
         return self.path / _AUTHORITY / files.CA, self.path / _AUTHORITY / _AUTHORITY_KEY
 
     def entries(self) -> Iterator[Entry]:
-        """All brokers and clients, by name."""
+        """Yield all brokers and then all clients, each sorted by name."""
         for kind, parent in (("broker", _BROKERS), ("client", _CLIENTS)):
             folders = (self.path / parent).iterdir() if (self.path / parent).is_dir() else ()
             for folder in sorted(folders):
@@ -215,7 +215,7 @@ class CertificateDirectory:
 
 
 def _end(authority: Authority, days: int) -> datetime:
-    # What ends after its authority would be taken for valid by those who look, and by no program.
+    # A certificate that outlives its authority would look valid, but no program would accept it.
     return min(datetime.now(UTC) + timedelta(days=days), authority.ends)
 
 

@@ -14,7 +14,7 @@ from holdfast.common.flushing import flush_file
 from holdfast.common.ownership import inherit_owner
 from holdfast.errors import FailedPreconditionError
 
-#: As in the secrets of cert-manager and Kubernetes.
+#: The secrets of cert-manager and Kubernetes use the same names.
 CA, CERT, KEY = "ca.crt", "tls.crt", "tls.key"
 _PUBLIC, _SECRET = 0o644, 0o600
 
@@ -48,7 +48,7 @@ def move_folder(staged: Path, folder: Path) -> None:
     try:
         if sys.platform == "win32" and folder.is_dir():
             folder.rmdir()  # Windows does not rename onto an empty folder.
-        staged.rename(folder)  # onto an empty folder at most
+        staged.rename(folder)  # This fails if the folder has files.
     except OSError as error:
         if not folder.exists():
             raise

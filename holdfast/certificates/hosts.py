@@ -14,10 +14,12 @@ _PORT = re.compile(r"(.+):\d{1,5}")
 
 
 def to_name(host: str) -> x509.GeneralName:
-    """What a certificate says for a host: ``host1``, ``*.example.com``, ``10.0.0.5``, ``::1`` or ``[::1]``.
+    """Convert a host to its form in a certificate.
+
+    Examples of hosts are ``host1``, ``*.example.com``, ``10.0.0.5``, ``::1`` and ``[::1]``.
 
     Raises:
-        InvalidArgumentError: it is none, or has more than the host, such as a port.
+        InvalidArgumentError: the text is no host, or has more than the host, such as a port.
     """
     text = host.strip()
     bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text

@@ -153,7 +153,7 @@ class Appender:
         return self._partitions
 
     def _fitting(self, records: Sequence[NewRecord], at: int) -> int:
-        """Where a request ends that begins with the record ``at``."""
+        """Return the index at which the request that begins with record ``at`` ends."""
         size = 0
         keyed = bool(records[at].idempotency_key)
         most = at + _KEYED_RECORDS if keyed else len(records)

@@ -163,7 +163,7 @@ class ClientOptions:
 
     @property
     def secured(self) -> bool:
-        """Whether files or a token are given, so that the client speaks TLS."""
+        """Tell whether the client uses TLS, because it has an authority, a certificate or a token."""
         return any(given is not None for given in (self.ca, self.cert, self.token, self.token_file))
 
     @property

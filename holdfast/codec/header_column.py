@@ -25,14 +25,14 @@ _pair = attrgetter("name", "value")
 
 
 class HeaderColumn:
-    """The headers of a batch of ``count`` records, of which at least one has some.
+    """Holds the headers of a batch of ``count`` records, at least one of which has headers.
 
     Attributes:
-        indexes: of the records that have an entry, ascending.
-        bodies: for each of them its encoded headers.
+        indexes: the indexes of the records that have an entry, ascending.
+        bodies: the encoded headers of each of those records.
 
     Raises:
-        MalformedBatchError: the indexes do not ascend, or are no records'.
+        MalformedBatchError: the indexes do not ascend, or lie outside the batch.
     """
 
     __slots__ = ("_count", "_records", "bodies", "indexes")
@@ -145,7 +145,7 @@ def _encode_index(index: int) -> bytes:
 
 @cache
 def _indexes() -> list[bytes]:
-    """The encoded indexes of a batch of the SDK; made when first needed, for that takes a millisecond."""
+    """Return the encoded indexes for the client's batches. They are made on first use, in a millisecond."""
     return [_encode_index(index) for index in range(4096)]
 
 
@@ -157,7 +157,7 @@ def _encode_header(name: str, value: bytes) -> bytes:
 
 @lru_cache(1024)
 def _encode_name(name: str, size: int) -> bytes:
-    """All of a header that comes before its value: names and lengths are mostly the same."""
+    """Encode the part of a header before its value. Most records repeat the same names and lengths."""
     text = str.encode(name)
     start = b"\x0a" + varint(len(text)) + text if text else b""
     if size:

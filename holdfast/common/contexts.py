@@ -37,14 +37,14 @@ class Contexts:
 
     @property
     def current_target(self) -> Target:
-        """Of the context that is in use; an empty one when none is."""
+        """Return the target of the current context, or an empty target if no context is in use."""
         return self.get(self.current) if self.current else Target()
 
     def get(self, name: str) -> Target:
-        """A context's cluster.
+        """Return the target of a context.
 
         Raises:
-            ConfigurationError: there is none of this name.
+            ConfigurationError: no context has this name.
         """
         found = self.targets.get(name)
         if found is None:
@@ -83,27 +83,27 @@ class Contexts:
 
 
 class ContextFile:
-    """Where contexts are kept, readable by the user alone."""
+    """Reads and writes the file of contexts, which only its owner may read."""
 
     def __init__(self, path: Path | None) -> None:
         self.path = path
 
     @classmethod
     def of(cls, environment: Mapping[str, str]) -> Self:
-        """The user's: under ``XDG_CONFIG_HOME``, else ``~/.config``."""
+        """Locate the user's file below ``XDG_CONFIG_HOME``, or else below ``~/.config``."""
         folder = Path(environment.get("XDG_CONFIG_HOME", ""))
-        if not folder.is_absolute():  # which the standard has everybody ignore
+        if not folder.is_absolute():  # The XDG standard says to ignore a relative path.
             try:
                 folder = Path(environment.get("HOME") or Path.home()) / ".config"
-            except RuntimeError:  # a user without a home, as in some containers
+            except RuntimeError:  # The user has no home, as in some containers.
                 return cls(None)
         return cls(folder / "holdfast" / "contexts.json")
 
     def read(self) -> Contexts:
-        """The contexts; none when there is no file.
+        """Read the contexts. A missing file holds none.
 
         Raises:
-            ConfigurationError: it cannot be read, or others may change it.
+            ConfigurationError: the file cannot be read, or other users may change it.
         """
         if self.path is None:
             return Contexts()
@@ -148,8 +148,8 @@ class ContextFile:
         assert self.path is not None
         targets = {name: _to_json(target) for name, target in sorted(contexts.targets.items())}
         text = json.dumps({"current": contexts.current, "contexts": targets}, indent=2)
-        place = self.path.resolve()  # a link leads to where somebody keeps their settings
-        number, staged = tempfile.mkstemp(prefix=".contexts-", dir=place.parent)  # for its owner alone
+        place = self.path.resolve()  # The file may be a link, which must stay one.
+        number, staged = tempfile.mkstemp(prefix=".contexts-", dir=place.parent)  # The mode is 0600.
         inherit_owner(Path(staged))
         try:
             with open(number, "w", encoding="utf-8") as file:
@@ -163,7 +163,7 @@ class ContextFile:
 
 
 def from_environment(environment: Mapping[str, str]) -> Target:
-    """What ``HOLDFAST_ENDPOINTS``, ``HOLDFAST_CA`` and so on say; empty ones say nothing."""
+    """Build a target from ``HOLDFAST_ENDPOINTS``, ``HOLDFAST_CA`` and so on. Empty variables are ignored."""
     names = [each.name for each in fields(Target)]
     return Target(
         **{name: environment[_variable(name)] for name in names if environment.get(_variable(name))}

@@ -13,13 +13,13 @@ from holdfast.common.text_files import decode_text
 from holdfast.errors import ConfigurationError
 
 _MAX_PEM_BYTES = 4 << 20
-#: gRPC takes 8 KiB for the names and values of a call, unless it is told otherwise.
+#: By default, gRPC limits all metadata of a call to 8 KiB.
 MAX_TOKEN_BYTES = 7 << 10
 _TOKEN_LENGTH = 60
 
 
 class Contents(NamedTuple):
-    """What the files hold. Not for anybody's eyes."""
+    """Holds the contents of the credential files. Its ``repr`` hides them."""
 
     ca: bytes | None
     cert: bytes | None
@@ -53,12 +53,12 @@ def read_credentials(
 
 
 def check_token(token: str, what: str) -> str:
-    """The token in a text, such as a file's.
+    """Check the form of a token, and return it without the white space around it.
 
     Raises:
-        ConfigurationError: it is none; the message does not show it.
+        ConfigurationError: the text is no token. The message does not show the text.
     """
-    # Tools that report errors with local variables leave out those of this name.
+    # Error reporters that show local variables hide a variable named "token".
     token = token.strip()
     if not token:
         raise ConfigurationError(f"{what} is empty")
@@ -95,7 +95,7 @@ def _check_authorities(content: bytes, path: Path) -> None:
 
 
 def _check_pair(cert: bytes, cert_path: Path, key: bytes, key_path: Path) -> None:
-    # It takes some time to import, and only clients with a certificate need it.
+    # This library is slow to import, and only clients with a certificate need it.
     from cryptography import x509  # noqa: PLC0415
     from cryptography.exceptions import UnsupportedAlgorithm  # noqa: PLC0415
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415

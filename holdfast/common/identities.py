@@ -9,18 +9,18 @@ from holdfast.errors import InvalidArgumentError
 
 #: What a grant can allow an identity.
 Action = Literal["publish", "consume", "manage"]
-#: Of a caller without certificate and token.
+#: The identity of a caller without certificate and token.
 ANONYMOUS = "anonymous"
 MAX_LENGTH = 249
-#: What cannot be seen, but for plain spaces, or moves what can. Written out: brokers have to agree, and what
-#: Python calls printable differs between its releases.
+#: Matches invisible characters other than the plain space, and characters that reorder text. They are listed,
+#: because brokers must agree, and ``str.isprintable`` differs between Python's releases.
 _UNSEEN = re.compile(
     r"[\x00-\x1f\x7f-\xa0\xad\u1680\u180e\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ud800-\udfff\ufeff\ufff9-\uffff]"
 )
 
 
 def fault_of(identity: str) -> str | None:
-    """What keeps a text from being an identity, in words; None when it is one."""
+    """Return why a text is not a valid identity, or None if it is valid."""
     if not identity:
         return "is empty"
     if len(identity) > MAX_LENGTH:

@@ -1,4 +1,4 @@
-"""Where `holdfast serve` and `holdfast up` listen: on a developer's machine nobody needs an address."""
+"""Names the default addresses of `holdfast serve` and `holdfast up`, which clients try if given none."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}$")
 
 
 class Address(NamedTuple):
-    """A host name or IP address and a port."""
+    """Holds a host name or an IP address, and a port."""
 
     host: str
     port: int
@@ -22,7 +22,7 @@ class Address(NamedTuple):
 
     @property
     def is_every_interface(self) -> bool:
-        """Whether whoever listens here can be reached through each network of the machine."""
+        """Return whether the host is ``0.0.0.0`` or ``::``, with which a server listens on all interfaces."""
         try:
             return ipaddress.ip_address(self.host).is_unspecified
         except ValueError:
@@ -30,7 +30,7 @@ class Address(NamedTuple):
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only programs of this machine reach whoever listens here."""
+        """Return whether the host is a loopback address, which only programs on this machine can reach."""
         try:
             return ipaddress.ip_address(self.host).is_loopback
         except ValueError:
@@ -38,10 +38,10 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str, what: str = "address") -> Address:
-        """``host:port``, ``[ipv6]:port`` or ``:port`` (all interfaces).
+        """Parse ``host:port``, ``[ipv6]:port``, or ``:port`` for all interfaces.
 
         Raises:
-            ConfigurationError: not of that form; ``what`` names the setting.
+            ConfigurationError: the text has another form. The message begins with ``what``.
         """
         host, colon, port = text.rpartition(":")
         if host.startswith("[") and host.endswith("]"):
@@ -54,17 +54,17 @@ class Address(NamedTuple):
 
 
 def is_node_id(text: str) -> bool:
-    """Whether a broker may have this name."""
+    """Return whether a text is a valid name for a broker."""
     return _NAME.match(text) is not None
 
 
 def parse_members(text: str) -> dict[str, dict[str, str]]:
-    """``n1=host:clientport/peerport,n2=…`` as the ``members`` setting.
+    """Parse ``n1=host:clientport/peerport,n2=…`` into the setting ``members``.
 
     The part after the slash is a port of the same host, or a full host:port.
 
     Raises:
-        ConfigurationError: not of that form.
+        ConfigurationError: the text has another form, or names a broker twice.
     """
     members: dict[str, dict[str, str]] = {}
     for part in filter(None, (piece.strip() for piece in text.split(","))):

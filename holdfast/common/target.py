@@ -1,4 +1,4 @@
-"""Which cluster a program or a command speaks to, and what it shows there."""
+"""Describes the cluster that a program or a command connects to, and the credentials that it uses."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from holdfast.common.local_addresses import LOCAL
 
-#: The ports for TLS beside a broker's plain one, by custom: for tokens, and for certificates.
+#: By convention, a broker's TLS ports for tokens and for certificates lie this far above its plain port.
 TOKEN_PORT, CERTIFICATE_PORT = 2, 3
 
 FileName = str | os.PathLike[str]
@@ -34,7 +34,7 @@ class Target:
 
     @property
     def security(self) -> dict[str, Any]:
-        """The options of ``connect`` that say how to trust and what to show."""
+        """Return the options of ``connect`` that name the authority and the credentials."""
         return {name: getattr(self, name) for name in ("ca", *_IDENTITY)}
 
     def completed_by(self, other: Target) -> Target:
@@ -45,7 +45,7 @@ class Target:
         return replace(self, **{name: getattr(other, name) for name in missing})
 
     def or_local(self) -> Target:
-        """The brokers of this machine, unless there is an address."""
+        """Return this target, with the local brokers' addresses if it has no endpoints."""
         if self.endpoints is not None:
             return self
         return replace(self, endpoints=[self.endpoint_of(address) for address in LOCAL])
@@ -57,5 +57,5 @@ class Target:
         return f"{host}:{int(port) + above}"
 
 
-#: No address, and nothing to show.
+#: This target has no address and no credentials.
 PLAIN = Target()

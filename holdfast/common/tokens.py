@@ -17,7 +17,7 @@ _ID = re.compile(r"[a-z2-7]{12}")
 
 
 class Token(NamedTuple):
-    """A token's public name, and the hash of its secret."""
+    """Holds a token's public id, and the hash of its secret."""
 
     id: str
     secret_hash: bytes
@@ -30,11 +30,11 @@ def make() -> str:
 
 
 def parse(text: str) -> Token | None:
-    """What a broker knows a token by; None when the text is none, or was cut off."""
+    """Return a token's id and the hash of its secret, or None if the text is not a whole token."""
     found = _FORM.fullmatch(text)
     return None if found is None else Token(found[1], hashlib.sha256(found[2].encode()).digest())
 
 
 def is_id(text: str) -> bool:
-    """Whether a token may be listed under this name."""
+    """Return whether a text is a valid id for a token."""
     return _ID.fullmatch(text) is not None

@@ -8,19 +8,19 @@ from typing import NamedTuple
 from holdfast.headers import TRACEPARENT, TRACESTATE
 
 _ODD = b"13579bdf"
-#: Of ``00-<32 digits>-<16 digits>-<2 digits>``.
+#: The length of a traceparent, ``00-<32 digits>-<16 digits>-<2 digits>``.
 _LENGTH = 55
 
 
 class TraceContext(NamedTuple):
-    """The context of a span, as the two headers of https://www.w3.org/TR/trace-context/ have it."""
+    """Holds the context of a span, as the two headers of https://www.w3.org/TR/trace-context/ state it."""
 
     traceparent: str
     tracestate: str = ""
 
     @property
     def trace_id(self) -> str:
-        """The trace that the span belongs to, in 32 hexadecimal digits."""
+        """Return the id of the span's trace, as 32 hexadecimal digits."""
         return self.traceparent[3:35]
 
 

@@ -1,4 +1,4 @@
-"""What cannot be done with a connection."""
+"""Makes the errors for database connections that cannot be used."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ class DatabaseError(FailedPreconditionError):
 
 
 def no_transaction(hint: str) -> DatabaseError:
-    """The connection commits each statement by itself."""
+    """Return the error for a connection that commits each statement by itself."""
     return DatabaseError(
         "the connection is in autocommit and in no transaction: nothing would be kept together; " + hint
     )
@@ -22,5 +22,5 @@ def no_driver(name: str, requirement: str) -> DatabaseError:
 
 
 def no_connection(given: object, wanted: str) -> DatabaseError:
-    """Something else was given."""
+    """Return the error for an object that is not the wanted kind of connection."""
     return DatabaseError(f"{type(given).__module__}.{type(given).__qualname__} is not {wanted}")

@@ -10,10 +10,10 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?
 
 
 def check_table(table: str) -> str:
-    """The name, when it can stand in a statement as it is.
+    """Return a table's name, after checking that a statement can hold it without quotes.
 
     Raises:
-        InvalidArgumentError: it cannot.
+        InvalidArgumentError: the name is neither a plain name nor ``schema.name``.
     """
     if not isinstance(table, str) or _NAME.fullmatch(table) is None:
         raise InvalidArgumentError(

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 def is_async(connection: Any) -> TypeGuard[Async]:
-    """Whether it is an asynchronous connection; else it is one of the other kind.
+    """Tell whether a psycopg connection is asynchronous.
 
     Raises:
-        DatabaseError: neither, or there is no psycopg.
+        DatabaseError: the object is no psycopg connection, or psycopg is not installed.
     """
     try:
         import psycopg  # noqa: PLC0415
@@ -31,7 +31,7 @@ def is_async(connection: Any) -> TypeGuard[Async]:
 
 
 def plain(connection: Sync | Async) -> Sync:
-    """It is none of the asynchronous kind."""
+    """Tell the type checker that a connection is synchronous."""
     return cast("Sync", connection)
 
 
@@ -47,7 +47,7 @@ def check_transaction(connection: Sync) -> None:
 
 
 async def check_transaction_async(connection: Async) -> None:
-    """The same of the other kind."""
+    """Do what ``check_transaction`` does, for an asynchronous connection."""
     if _status_is_open(connection):
         async with connection.pipeline():
             pass
@@ -69,7 +69,7 @@ def _check_status(connection: Sync | Async) -> None:
 
 
 def tuple_rows() -> Any:
-    """Whatever rows the connection's owner likes."""
+    """Return the row factory for tuples, because the connection's owner may have set another one."""
     from psycopg.rows import tuple_row  # noqa: PLC0415
 
     return tuple_row

@@ -21,10 +21,10 @@ _S = TypeVar("_S")
 
 
 def of_dialect(connection: Connection, known: Mapping[str, _S]) -> _S:
-    """What is known of the connection's kind of database.
+    """Return the entry of ``known`` for the connection's kind of database.
 
     Raises:
-        DatabaseError: nothing.
+        DatabaseError: this kind of database is not supported.
     """
     found = known.get(connection.dialect.name)
     if found is None:

@@ -23,7 +23,7 @@ _T = TypeVar("_T")
 
 
 def checked(connection: sqlite3.Connection) -> sqlite3.Connection:
-    """It, when it is one.
+    """Return the connection, after checking that it is one of ``sqlite3``.
 
     Raises:
         DatabaseError: it is something else.
@@ -34,7 +34,7 @@ def checked(connection: sqlite3.Connection) -> sqlite3.Connection:
 
 
 def in_transaction(connection: sqlite3.Connection) -> sqlite3.Connection:
-    """A connection in a transaction, or one that begins it with the next change.
+    """Return the connection, after checking that it is in a transaction or begins one by itself.
 
     Raises:
         DatabaseError: each statement would be committed by itself.

@@ -6,5 +6,5 @@ import re
 
 
 def for_psycopg(text: str) -> str:
-    """``%(name)s``, as psycopg has them."""
+    """Rewrite parameters from ``:name`` to psycopg's ``%(name)s``."""
     return re.sub(r":(\w+)", r"%(\1)s", text)

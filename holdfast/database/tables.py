@@ -4,10 +4,10 @@ from __future__ import annotations
 
 
 def in_postgres(table: str, create: str, lock: int) -> str:
-    """One statement that does what ``create`` says, which begins with ``CREATE TABLE IF NOT EXISTS``.
+    """Wrap a ``CREATE TABLE IF NOT EXISTS`` in one statement that is safe in PostgreSQL.
 
-    In PostgreSQL that is no help against somebody who makes the table at the same time, hence the ``lock``,
-    nor for a user who may make no tables: it is refused before anybody looks whether there is one.
+    The plain statement fails if another session creates the table at the same time, so ``lock`` is taken
+    first. It also fails for a user who may not create tables, even if the table exists.
     """
     return f"""
 DO $$ BEGIN

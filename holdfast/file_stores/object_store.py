@@ -35,7 +35,7 @@ class StoreUnavailableError(StorageError):
 
 
 class ObjectStore(Target):
-    """The objects below a URL.
+    """Reads and writes the objects below a URL.
 
     Raises:
         ConfigurationError: the library is missing, or the URL names no store that it knows.

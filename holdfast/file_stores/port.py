@@ -13,10 +13,10 @@ class Target(Protocol):
     keeps_versions: bool = False
 
     def read(self, name: str) -> bytes:
-        """The content of a file.
+        """Return the content of a file.
 
         Raises:
-            StorageError: there is none of this name, or it cannot be read.
+            StorageError: the file is missing, or cannot be read.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""Where backups are kept: a directory, or an object store.
+"""Opens the place where backups are kept: a directory, or an object store.
 
 A target holds files by name, such as ``log/….zst``. A file is written as a whole or not at all, and is never
 changed; that is all that the rest of this package asks of a target.
@@ -37,7 +37,7 @@ _RESOLVE_S = 1.0
 
 
 def open_target(place: str | os.PathLike[str]) -> Target:
-    """The target that a path or a URL (``s3://bucket/folder``) names; nothing is read or made yet.
+    """Return the target that a path or a URL (``s3://bucket/folder``) names, without touching it yet.
 
     Raises:
         ConfigurationError: the URL names no store that can be used here.
@@ -87,7 +87,7 @@ def _directory_of(text: str) -> Path | None:
 
 
 class Directory(Target):
-    """A directory of files; made when it is written to."""
+    """Keeps files in a directory, which the first write creates."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -1,4 +1,4 @@
-"""The inbox in PostgreSQL, by psycopg 3."""
+"""Keeps the inbox in PostgreSQL, through psycopg 3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The inbox in the database of a SQLAlchemy 2 session: PostgreSQL or SQLite, whatever the driver."""
+"""Keeps the inbox in the PostgreSQL or SQLite database of a SQLAlchemy 2 session, with any driver."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ _STEPS = (_BEGIN, _MARK_ORIGIN, _REFUSING, _OF_ORIGINAL, _ADD_HORIZON, _DROP_HOR
 
 
 class Statements(NamedTuple):
-    """For one kind of database; parameters are ``:name``."""
+    """Holds the SQL statements for one kind of database. Parameters are written ``:name``."""
 
     create: str
     begin: str

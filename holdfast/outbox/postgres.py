@@ -1,4 +1,4 @@
-"""The outbox in PostgreSQL, by psycopg 3."""
+"""Keeps the outbox in PostgreSQL, through psycopg 3."""
 
 from __future__ import annotations
 

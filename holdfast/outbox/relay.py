@@ -1,4 +1,4 @@
-"""The relay: publishes the rows of an outbox."""
+"""Publishes the rows of an outbox."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _MAX_UNSENT_BYTES = 32 << 20
 
 
 class Publisher(Protocol):
-    """What the relay needs of a ``Client``."""
+    """Declares what the relay needs of a ``Client``."""
 
     @property
     def options(self) -> ClientOptions: ...
@@ -141,7 +141,7 @@ class Relay:
         self._reporting: asyncio.Task[None] | None = None
         self._stopping = False
         self._woken, self._idle = asyncio.Event(), asyncio.Event()
-        #: While it runs. One thread: a connection of sqlite3 stays in the one that made it.
+        #: The relay uses one thread, because a connection of sqlite3 must stay in the thread that made it.
         self._thread: ThreadPoolExecutor | None = None
         #: Rows published so far, those that were known already included.
         self.published = 0
@@ -200,7 +200,7 @@ class Relay:
             self._idle.set()
 
     async def _round(self) -> bool:
-        """Publish what can be; whether there was anything."""
+        """Publish the rows that are ready, and return whether there were any."""
         if self._connection is None:
             self._connection = await self._do(self._connect)
         await self._collect()
@@ -294,7 +294,9 @@ class Relay:
             )
 
     async def _put_away(self) -> None:
-        """Delete what is published. When that fails they are kept in mind: published again after the topic's
+        """Delete the published rows, and mark the refused ones.
+
+        After a failure, the relay remembers the rows. If it published them again after the topic's
         idempotency window, they would be stored twice.
         """
         if self._done or self._failed:
@@ -353,7 +355,7 @@ class Relay:
                 return
 
     def _requests(self, rows: Sequence[Row]) -> Iterator[list[Row]]:
-        """So many at a time as leave in one request: all of them are stored, or none."""
+        """Split rows into groups that each fit one request, so that a group is stored whole or not at all."""
         most = self._bus.options.batch_bytes // 2
         some: list[Row] = []
         size = 0
@@ -386,5 +388,5 @@ class Relay:
                 logger.debug("outbox %s: closing: %s", self._outbox.table, describe(error))
 
     async def _do(self, function: Callable[..., _T], *arguments: Any) -> _T:
-        """In the relay's thread."""
+        """Call a function in the relay's thread."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)

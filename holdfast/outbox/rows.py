@@ -1,4 +1,4 @@
-"""Rows of an outbox, and the statements for them.
+"""Reads and writes the rows of an outbox.
 
 Rows of a topic are published in the order of their numbers. A number is drawn when a row is put, not when it
 is committed: of two transactions at the same time, the one with the lower number may be committed, and
@@ -97,12 +97,12 @@ _BEYOND = "SELECT id FROM {table} WHERE 1 = 1 {others} ORDER BY id LIMIT 1 OFFSE
 
 
 class Dialect(NamedTuple):
-    """What differs between kinds of databases."""
+    """Holds the SQL that differs between kinds of databases."""
 
     create: str
-    #: Takes the lock of the one relay that publishes; None: there is none to take.
+    #: Takes the lock that lets only one relay publish. It is None if the database has no such lock.
     lock: str | None = None
-    #: Gives it back.
+    #: Releases that lock.
     unlock: str | None = None
 
 
@@ -122,7 +122,7 @@ def dialect_for_sqlite(table: str) -> Dialect:
 
 
 class Row(NamedTuple):
-    """A record that is to be published."""
+    """Holds a record that waits to be published."""
 
     id: int
     token: bytes
@@ -282,7 +282,7 @@ class Rows:
         raise NotImplementedError
 
     def _query(self, connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
-        """Rows, as tuples."""
+        """Run a query, and return its rows as tuples."""
         raise NotImplementedError
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""The outbox in the database of a SQLAlchemy 2 session: PostgreSQL or SQLite, whatever the driver."""
+"""Keeps the outbox in the PostgreSQL or SQLite database of a SQLAlchemy 2 session, with any driver."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The outbox in a SQLite file, by ``sqlite3``."""
+"""Keeps the outbox in a SQLite file, through ``sqlite3``."""
 
 from __future__ import annotations
 

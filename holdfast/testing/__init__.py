@@ -1,4 +1,4 @@
-"""For tests of programs that use Holdfast.
+"""Helps to test programs that use Holdfast.
 
 ``TestBus`` runs handlers in memory, in virtual time. ``embedded`` is a real
 broker inside the test's process: the same code as in production, fsync

@@ -1,6 +1,6 @@
-"""A leader without a cluster: the state machine and the groups of brokers, over a store in memory.
+"""Runs a broker's state machine and groups over a store in memory, without a cluster.
 
-What is proposed is applied at once, stamped with virtual time.
+Each proposal is stamped with virtual time, and applied at once.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ _PAGE_BYTES = 1 << 20
 
 
 class LocalBroker:
-    """One broker, which leads.
+    """Acts as a single broker that always leads.
 
     Attributes:
         bucket: the archive, whatever its location is.
         live: the groups of its present term.
-        times: its clock, as services have it.
-        on_applied: told of each entry of the log.
+        times: the clock in the form that services take.
+        on_applied: is called for each entry of the log.
     """
 
     def __init__(self, clock: VirtualClock, level: int = LATEST) -> None:
@@ -79,7 +79,7 @@ class LocalBroker:
     # -- topics and records -------------------------------------------------------
 
     def topic(self, name: str) -> TopicRow | None:
-        """A topic's row; None: there is none of this name."""
+        """Return a topic's row, or None if no topic has this name."""
         with self.store.read() as reader:
             return topics.find(reader, name)
 
@@ -96,7 +96,7 @@ class LocalBroker:
         return unwrap(Completed(None, outcome, None, self._index))[0].topic
 
     def need_topic(self, name: str, count: int = PARTITIONS, **limits: Any) -> TopicRow:
-        """A topic, made if it is not there."""
+        """Return a topic's row, and first create the topic if it is missing."""
         row = self.topic(name)
         if row is None:
             self.create_topic(name, count, topics_pb2.TopicLimits(**limits))
@@ -105,7 +105,7 @@ class LocalBroker:
         return row
 
     def batches(self, name: str) -> Iterator[records_pb2.StoredBatch]:
-        """All that was published to a topic, partition by partition.
+        """Yield all batches of a topic, partition by partition.
 
         Raises:
             UnknownTopicError: there is no such topic.
@@ -123,7 +123,7 @@ class LocalBroker:
                     )
 
     def dead_letters(self, name: str) -> Iterator[Found]:
-        """What a dead-letter topic lists, partition by partition.
+        """Yield the listed letters of a dead-letter topic, partition by partition.
 
         Raises:
             UnknownTopicError: there is no such topic.
@@ -161,7 +161,7 @@ class LocalBroker:
 
     @property
     def index(self) -> int:
-        """Of the last entry of the log."""
+        """Return the index of the last log entry."""
         return self._index
 
     @property
@@ -170,7 +170,7 @@ class LocalBroker:
         return self._index - self._group_entries
 
     def apply(self, framed: bytes) -> log_pb2.OpResult:
-        """One entry with one operation, visible at once."""
+        """Append an entry with one operation, and apply it at once."""
         self._stamped_us = self._stamp_us() + 1
         self._index += 1
         entry = encode_entry(self._stamped_us, [framed])
@@ -208,12 +208,12 @@ class LocalBroker:
         return some
 
     def due(self) -> float:
-        """When something is to be done; infinity: not before something happens."""
+        """Return the time of the groups' next timer, or infinity if they wait only for events."""
         at = self.live.tick()
         return math.inf if at is None else at
 
     def restart(self) -> None:
-        """Another term: nothing is left but what is in the log."""
+        """Begin a new term, in which only the state in the log remains."""
         self._proposed.clear()
         self.live.end_all(NoLeaderError("the broker was restarted"))
         self.live = self._lead()
@@ -235,7 +235,7 @@ class LocalBroker:
 
 
 class _Times:
-    """The clock as brokers know it."""
+    """Adapts a virtual clock to the interface that brokers use."""
 
     def __init__(self, clock: VirtualClock) -> None:
         self.monotonic: Callable[[], float] = clock.time

@@ -85,7 +85,7 @@ _LEAST = 1e-6
 
 @dataclass(eq=False, slots=True)
 class _Running:
-    """A handler as a member of its group."""
+    """Holds a handler that runs as a member of its group."""
 
     #: The runner of the live records, and then that of the named replay which it joined last.
     runners: list[LocalRunner]
@@ -260,7 +260,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     @method_like_function(subscriber)
     def subscriber(self, *topics: Any, **options: Any) -> Subscribe:
-        """A decorator, as ``Client.subscriber``."""
+        """Return a decorator that adds a handler to this bus, as ``Client.subscriber`` does."""
         return subscriber(*topics, **options).then(self.include)
 
     @property
@@ -471,7 +471,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         return await self._client.cut()
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
-        """As ``Client.transaction``: records published and consumed ones settled, all or nothing."""
+        """Begin a transaction that publishes and settles records atomically, like ``Client.transaction``."""
         return self._client.transaction(timeout=timeout)
 
     # -- time ---------------------------------------------------------------------------
@@ -564,7 +564,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         raise _endless()
 
     def _publishing(self, since: float) -> bool:
-        """Whether records of the program's own client are on their way to the broker, and may get there."""
+        """Tell whether the program's client still sends records, and the bus should keep waiting for them."""
         patient = asyncio.get_running_loop().time() - since < self._patience
         return self._stand_in.publishing and patient
 

@@ -15,14 +15,14 @@ _END = object()
 
 
 class _Details(NamedTuple):
-    """As much of ``grpc.HandlerCallDetails`` as generic handlers look at."""
+    """Holds the part of ``grpc.HandlerCallDetails`` that generic handlers read."""
 
     method: str
     invocation_metadata: tuple[()] = ()
 
 
 class _Context:
-    """What a handler is told of its call, and where it says how the call ended."""
+    """Tells a gRPC handler about its call, and notes how the call ended."""
 
     def __init__(self, timeout: float | None = None) -> None:
         self._timeout = timeout
@@ -46,11 +46,11 @@ class _Context:
 
 
 class LocalChannel:
-    """What of ``grpc.aio.Channel`` the client library uses.
+    """Implements the part of ``grpc.aio.Channel`` that the client uses.
 
     Args:
-        handlers: those that a broker registers at its server.
-        on_call: told of the path of each call before it begins.
+        handlers: the gRPC handlers that a broker registers with its server.
+        on_call: is called with the path of each call before the call begins.
         before_get: awaited before Erase and each call whose name begins with Get, with which clients poll.
     """
 
@@ -138,10 +138,10 @@ class LocalChannel:
 
 
 class LocalStream:
-    """A call whose answers, and perhaps requests, are streams.
+    """Carries a call that has a stream of responses, and perhaps a stream of requests.
 
     Args:
-        behaviour: the handler's; called with the requests and the context.
+        behaviour: the gRPC handler, which is called with the requests and the context.
     """
 
     def __init__(

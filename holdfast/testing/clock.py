@@ -47,21 +47,21 @@ def require_running_clock() -> None:
 
 
 class VirtualTimer:
-    """What is to be called at a virtual time."""
+    """Holds a callback that is due at a virtual time."""
 
     def __init__(self, callback: Callable[[], object]) -> None:
         self.callback: Callable[[], object] | None = callback
 
     def cancel(self) -> None:
-        """Do not call it."""
+        """Cancel the callback."""
         self.callback = None
 
 
 class VirtualClock(Clock):
-    """The time of a ``TestBus``; for one event loop.
+    """Keeps the virtual time of a ``TestBus``. Use it on one event loop only.
 
     Args:
-        start: what time it is at first, a datetime with a time zone.
+        start: the initial time, as a datetime with a time zone.
     """
 
     def __init__(self, start: datetime | str = EPOCH) -> None:
@@ -74,15 +74,15 @@ class VirtualClock(Clock):
         self._asleep: set[asyncio.Task[Any]] = set()
 
     def time(self) -> float:
-        """Seconds since the clock was made."""
+        """Return the seconds since the clock was made."""
         return self._seconds
 
     def wall_us(self) -> int:
-        """Microseconds since the Unix epoch."""
+        """Return the microseconds since the Unix epoch."""
         return self._start_us + round(self._seconds * 1_000_000)
 
     def now(self) -> datetime:
-        """The date and time, in UTC."""
+        """Return the virtual date and time, in UTC."""
         return _UNIX + self.wall_us() * _MICROSECOND
 
     async def sleep(self, seconds: Duration) -> None:
@@ -121,11 +121,11 @@ class VirtualClock(Clock):
             self.polls.remove(poll)
 
     def sleeps(self, task: asyncio.Task[Any] | None) -> bool:
-        """Whether a task waits for nothing but this clock."""
+        """Tell whether a task waits only for this clock."""
         return task in self._asleep
 
     def due(self) -> float:
-        """When the next timer is due; infinity: there is none."""
+        """Return the time at which the next timer is due, or infinity if there is no timer."""
         while self._timers and self._timers[0][2].callback is None:
             heappop(self._timers)
         return self._timers[0][0] if self._timers else math.inf

@@ -1,4 +1,4 @@
-"""A real broker inside the test's process.
+"""Runs a real broker inside the test's process.
 
 ::
 
@@ -7,7 +7,7 @@
             await bus.create_topic("orders", partitions=3)
             ...
 
-A single node with its data in a temporary directory, on a free port.
+The broker runs alone on a free port, and keeps its data in a temporary directory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A member of a group, and its handler's runner, in the same process as the broker and without a stream."""
+"""Runs a group's member and its handler in the broker's process, without a stream."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class LocalLink(Link):
             self._stream_here.renewed = until
 
     def cut(self) -> None:
-        """The process is gone, without a word."""
+        """End the member as if its process had died."""
         self.end()
         if self._recovery is not None:
             self._recovery.cancel()
@@ -178,7 +178,7 @@ class LocalLink(Link):
 
 
 class LocalRunner(Runner):
-    """A runner that keeps account of its calls."""
+    """Runs a handler, and notes the records of each call."""
 
     def __init__(
         self, handler: Handler[Any, Any], member: Membership, *, begun: list[Record], **named: Any
@@ -192,7 +192,7 @@ class LocalRunner(Runner):
 
     @property
     def has_room(self) -> bool:
-        """It takes records."""
+        """Tell whether the runner can take more records."""
         return self._core.room > 0
 
     def at_work(self, clock: VirtualClock) -> set[Job | SideCall]:

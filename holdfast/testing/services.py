@@ -1,4 +1,4 @@
-"""The services of a broker over a ``LocalBroker``: what a client is answered is what production answers."""
+"""Runs a broker's real services over a ``LocalBroker``, so that a client gets the answers of production."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _HEARTBEAT_S = 1.0
 
 
 class LocalEngine:
-    """A ``LocalBroker`` as services see an engine. What is proposed is done at once, and answered soon."""
+    """Presents a ``LocalBroker`` to services as an engine, which applies each proposal at once."""
 
     def __init__(self, broker: LocalBroker) -> None:
         self._broker = broker

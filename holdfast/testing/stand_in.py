@@ -54,7 +54,7 @@ class StandIn:
 
     @property
     def handlers(self) -> list[Handler[Any, Any]]:
-        """Those that the client would run."""
+        """Return the handlers that the client would run."""
         return self._host.handlers
 
     @property
@@ -105,7 +105,7 @@ class StandIn:
 
 
 class _Host(HandlerHost):
-    """In place of the client's: ``run`` waits for ``stop``, for the handlers run already."""
+    """Replaces the client's host. Its ``run`` only waits for ``stop``, because the handlers already run."""
 
     def __init__(
         self, real: HandlerHost, stop: Callable[[float], None], runners: Callable[[], list[Runner]]
@@ -146,5 +146,5 @@ class _Host(HandlerHost):
 
 
 def no_credentials(_: ClientOptions) -> Credentials:
-    """Where no broker is there is nobody to trust: the files need not be there, either."""
+    """Return empty credentials, so that a test without a broker does not need the credential files."""
     return Credentials(ClientOptions())

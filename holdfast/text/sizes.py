@@ -8,10 +8,10 @@ _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)(?:i?B)?", re.IGNORECASE | re.AS
 
 
 def parse_size(text: str) -> int:
-    """Bytes of ``500MB``, ``64GiB`` or a plain number (units are powers of 1024).
+    """Parse ``500MB``, ``64GiB`` or a plain number as bytes. All units are powers of 1024.
 
     Raises:
-        ValueError: not of that form.
+        ValueError: the text has another form.
     """
     found = _SIZE.fullmatch(text.strip())
     if not found:

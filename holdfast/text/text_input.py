@@ -58,13 +58,13 @@ def utf8_lines(
     unpacked: Callable[[int], None] = lambda _count: None,
     encoding_option: str = "--encoding",
 ) -> Iterator[bytes]:
-    """The lines of an open file or pipe, with their ends.
+    """Yield the lines of an open file or pipe as UTF-8, with their line ends.
 
     Args:
-        encoding: of a file without a byte-order mark; None: UTF-8.
-        text: it has to be text. Lines of other bytes may be anything.
-        advance: told the bytes read from ``stream``.
-        unpacked: told the bytes that come out of a gzip file, before they are split into lines.
+        encoding: applies to a file without a byte-order mark. None means UTF-8.
+        text: the input must be text. Otherwise, lines may hold any bytes.
+        advance: is called with the number of bytes read from ``stream``.
+        unpacked: is called with the number of bytes unpacked from a gzip file, before lines are split.
         encoding_option: how the user names an encoding, for messages.
 
     Raises:
@@ -124,7 +124,7 @@ def _encoded(line: str, codec: str) -> bytes:
 
 
 def _unmarked_utf16(head: bytes) -> str | None:
-    """Two characters of ASCII at the beginning, each with a zero byte, are nothing else."""
+    """Recognise UTF-16 without a byte-order mark by two ASCII characters, each with a zero byte."""
     if len(head) < 4:
         return None
     zeros = [byte == 0 for byte in head[:4]]
@@ -134,7 +134,7 @@ def _unmarked_utf16(head: bytes) -> str | None:
 
 
 class _Counted(io.RawIOBase):
-    """A stream that tells how much was read, and whose first read is long enough to know its kind by."""
+    """Reports how much is read from a stream. Its first read is long enough to recognise the format."""
 
     def __init__(self, stream: BinaryIO | gzip.GzipFile, advance: Callable[[int], None]) -> None:
         self._read = getattr(stream, "read1", stream.read)  # what is there, without waiting for more

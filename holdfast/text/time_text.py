@@ -108,10 +108,10 @@ def epoch_us(time: datetime) -> int:
 
 
 def _spelled(text: str) -> datetime:
-    """A date with the year first, with dots (day first everywhere), or with the month's name.
+    """Parse a date with the year first, with dots (day first everywhere), or with the month's name.
 
     Raises:
-        ValueError: it is none, or day and month could be changed about.
+        ValueError: the text is no date, or the order of day and month is ambiguous.
     """
     for pattern in _DATES:
         found = pattern.fullmatch(text)

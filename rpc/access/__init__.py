@@ -1,1 +1,1 @@
-"""Who calls, what they may do, and what is kept of it."""
+"""Identifies callers, decides what they may do, and keeps the audit trail."""

@@ -1,4 +1,4 @@
-"""One question to the leader for all callers who are about to be refused."""
+"""Asks the leader once on behalf of all callers who are about to be refused."""
 
 from __future__ import annotations
 

@@ -100,7 +100,7 @@ class LetterAccess:
 
 
 async def _writers(store: Store, topic: str) -> set[str]:
-    """The groups whose dead letters go to a topic."""
+    """Return the groups whose dead letters go to a topic."""
     with store.read() as reader:
         names = [name for name in groups.list_groups(reader) if not is_hidden(name)]
     found = set()

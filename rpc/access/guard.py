@@ -1,4 +1,4 @@
-"""A wrapper around all handlers of a server: who calls, and whether they may."""
+"""Wraps all handlers of a server, to identify each caller and check its permissions."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ _LASTING = frozenset(("/holdfast.v1.EventBus/Receive",))
 
 
 class Guard(Handler):
-    """The handlers of a server as one, behind the check of who calls and of what the rules ask.
+    """Serves all handlers of a server, after it has identified the caller and checked the call's rule.
 
     ``CALLER`` is set while a call is served, in the tasks that it starts as well.
 
     Args:
         identifier: tells who calls.
         policy: decides what they may do.
-        calls: watches those that last.
-        rules: by path; a method without a rule is refused.
+        calls: watches the long-lived calls.
+        rules: the rule of each method, by path. A method without a rule is refused.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class Guard(Handler):
         return method
 
     def _guarded(self, path: str, inner: Any) -> Method | None:
-        """The same method, behind the check."""
+        """Return the same method, wrapped in the check."""
         for kind in ("unary_unary", "unary_stream", "stream_unary", "stream_stream"):
             behaviour = getattr(inner, kind)
             if behaviour is None:
@@ -142,7 +142,7 @@ class Guard(Handler):
             await abort(context, error)
 
     def _check(self, path: str) -> Callable[[Any, Context], Awaitable[None]] | None:
-        """What is to be looked at before a call is served; None: nothing here."""
+        """Return the check that precedes a call, or None if the guard has nothing to check."""
         rule = self._rules.get(path)
         if not self._policy.required or rule in (Free.EVERYBODY, Free.SERVICE):
             return None

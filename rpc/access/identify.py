@@ -1,4 +1,4 @@
-"""From a call to its caller, by what the connection and the metadata prove."""
+"""Identifies a caller by what its connection and its metadata prove."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ class Identifier:
         return found
 
     def _for_whom(self, names: frozenset[str], context: Context) -> Caller | None:
-        """Whoever called the broker that passes this call on; None: the call is its own, or it is no broker.
+        """Return the original caller of a call that another broker has forwarded, or None for other calls.
 
         Raises:
             UnauthenticatedError: the broker is of another cluster, or was removed.

@@ -27,7 +27,7 @@ _GROUPS = 10
 
 
 class _Open:
-    """A call that is being served."""
+    """Holds a call that is being served."""
 
     __slots__ = ("caller", "context", "held", "shown", "task")
 
@@ -40,7 +40,7 @@ class _Open:
 
 
 class OpenCalls:
-    """The calls of a server that last, from ``start`` on; event loop only."""
+    """Watches a server's long-lived calls, from ``start`` on. Use it only on the event loop."""
 
     def __init__(
         self, bridge: EngineBridge, policy: Policy, tokens: TokenBook, certificates: CallerCertificates | None
@@ -133,11 +133,11 @@ class OpenCalls:
         return True
 
     def _fault(self, call: _Open, *, changed: bool, defined_anew: bool) -> HoldfastError | None:
-        """Why a call has to end; None: it may go on.
+        """Return the error that must end a call, or None if the call may continue.
 
         Args:
-            changed: grants or tokens may have.
-            defined_anew: groups may have been.
+            changed: grants or tokens may have changed.
+            defined_anew: groups may have been redefined.
         """
         caller = call.caller
         if self._certificates is not None and (error := self._certificates.refusal(call.shown)):

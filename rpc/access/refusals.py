@@ -66,5 +66,5 @@ class Refusals:
 
 
 def _host(peer: str) -> str:
-    """Without the port, which is another one each time: gRPC writes ipv4:10.0.0.5:51234."""
+    """Strip the port, which differs for each connection, from a peer such as ``ipv4:10.0.0.5:51234``."""
     return peer.partition(":")[2].rpartition(":")[0] or peer

@@ -23,7 +23,7 @@ class Free(Enum):
 
 
 class Rule(NamedTuple):
-    """What a call takes, by its request.
+    """Says which permissions a call needs, depending on its request.
 
     Args:
         request: the type of its message.

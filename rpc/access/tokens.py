@@ -22,11 +22,11 @@ _MOST = 10_000
 
 
 class TokenBook:
-    """The tokens that this node knows; event loop only.
+    """Checks tokens against those that this broker knows. Use it only on the event loop.
 
     Args:
         offline_s: after so many seconds without a leader tokens are refused, for they may have been revoked.
-        issuer: whose tokens count beside those of the cluster; None: nobody's.
+        issuer: an issuer whose tokens are accepted beside those of the cluster, or None.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class TokenBook:
 
     @property
     def offline(self) -> bool:
-        """No leader has been heard for so long that tokens do not count."""
+        """Tell whether the broker has had no leader for so long that it refuses tokens."""
         return self._lost_at is not None and self._clock.monotonic() - self._lost_at >= self._offline_s
 
     async def identify(self, text: str) -> Caller:
@@ -92,7 +92,7 @@ class TokenBook:
         return caller
 
     async def _by_issuer(self, issuer: Issuer, text: str) -> Caller:
-        """The same for a token that the log knows nothing of: it counts until its time is over."""
+        """Identify a caller by a token of the issuer. Such a token is valid until it expires."""
         key = hashlib.sha256(text.encode()).digest()
         caller = self._issued.get(key)
         if caller is None or self.has_expired(caller):
@@ -103,16 +103,16 @@ class TokenBook:
         return caller
 
     def has_expired(self, caller: Caller) -> bool:
-        """Whether the time of a caller's token is over."""
+        """Tell whether a caller's token has expired."""
         return 0 < caller.expires_at_us <= self._clock.wall_us()
 
     def is_revoked(self, caller: Caller) -> bool:
-        """Whether a token that was shown is not there any more."""
+        """Tell whether a caller's token has been revoked."""
         with self._store.read() as reader:
             return read_token(reader, caller.token) is None
 
     def cut_off(self) -> UnavailableError:
-        """What callers with a token are told by a broker that may have missed its end."""
+        """Return the error for callers with a token, while this broker may have missed a revocation."""
         return UnavailableError(
             f"this broker has not heard from the cluster's leader for {self._offline_s:g} s, and accepts no "
             "tokens until it does; use another broker"

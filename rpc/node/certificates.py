@@ -1,4 +1,4 @@
-"""This broker's certificate, its key, and the authorities it trusts, from files that may change."""
+"""Loads this broker's certificate, its key and the authorities that it trusts, from files that may change."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _KEPT = "%s; the broker keeps the certificate it has, until %s"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Files:
-    """What the files hold, in PEM; with the certificate comes what leads from it to an authority."""
+    """Holds the contents of the files, in PEM. The certificate includes its chain to an authority."""
 
     cert: bytes
     key: bytes = field(repr=False)
@@ -79,14 +79,14 @@ class PeerCertificate:
 
 
 class Certificates:
-    """The files that ``tls`` names. From any thread.
+    """Reads the files that ``tls`` names. Any thread may use it.
 
     Args:
-        tls: with all three files.
-        node_id: whose certificate it is.
+        tls: the settings, which name all three files.
+        node_id: the broker that the certificate must name.
 
     Raises:
-        ConfigurationError: they cannot be used; it names the file and the cause.
+        ConfigurationError: a file cannot be used. The message names the file and the cause.
     """
 
     def __init__(self, tls: Tls, node_id: str) -> None:

@@ -27,21 +27,21 @@ def raise_limit() -> None:
 
 
 def limit() -> int:
-    """The files this process may have open."""
+    """Return how many files this process may have open."""
     soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     return _ENOUGH if soft == resource.RLIM_INFINITY else soft
 
 
 def in_use() -> int:
-    """The files this process has open."""
+    """Return how many files this process has open."""
     return len(os.listdir("/dev/fd"))
 
 
 def most_connections(ports: int = 1) -> int:
-    """The clients that each port can have so that the broker itself never runs out of descriptors.
+    """Return how many clients each port can have, so that the broker never runs out of descriptors.
 
     Args:
-        ports: for clients; they share alike.
+        ports: the number of ports for clients, which get equal shares.
     """
     own = limit()
     return max(own - RESERVE, own // 4) // ports

@@ -19,7 +19,7 @@ class TracedPublish(NamedTuple):
 
 
 class TracedLetter(NamedTuple):
-    """A dead letter that was taken off the list, of a trace that is sampled."""
+    """Describes a dead letter of a sampled trace that was taken off the list."""
 
     context: TraceContext
     partition: int  # of the dead-letter topic
@@ -31,7 +31,7 @@ class TracedLetter(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SchemaViolated:
-    """A record has violated its topic's schema."""
+    """Reports that a record has violated its topic's schema."""
 
     topic: str
     outcome: str  # "refused" or "accepted"
@@ -39,7 +39,7 @@ class SchemaViolated:
 
 @dataclass(frozen=True, slots=True)
 class PublishHandled:
-    """A Publish, or one request of a PublishStream, has been answered."""
+    """Reports that a Publish, or one request of a PublishStream, has been answered."""
 
     topic: str
     records: int
@@ -53,7 +53,7 @@ class PublishHandled:
 
 @dataclass(frozen=True, slots=True)
 class TransactHandled:
-    """A Transact has been answered."""
+    """Reports that a Transact has been answered."""
 
     seconds: float
     reason: str  # the error's; empty: committed
@@ -74,7 +74,7 @@ class DeadLettersTaken:
 
 @dataclass(frozen=True, slots=True)
 class BackupSent:
-    """A backup was read from this node to its end."""
+    """Reports that this broker has sent a whole backup."""
 
     bytes: int
     seconds: float
@@ -82,21 +82,21 @@ class BackupSent:
 
 @dataclass(frozen=True, slots=True)
 class CallRefused:
-    """A caller has not proved who it is, or lacks a grant."""
+    """Reports that a caller has not proved who it is, or lacks a grant."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class ReservationEnded:
-    """The capacity that a publish stream had reserved was used, or was freed unused."""
+    """Reports that the capacity which a publish stream had reserved was used, or was freed unused."""
 
     outcome: Literal["used", "expired", "cancelled"]
 
 
 @dataclass(frozen=True, slots=True)
 class PublishShed:
-    """A publish was refused early."""
+    """Reports that a publish was refused early."""
 
     priority: str
     cause: Literal["load", "quota", "backlog"]

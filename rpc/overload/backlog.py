@@ -39,11 +39,11 @@ _FORGOTTEN_S = 600.0
 
 
 class Pressure(NamedTuple):
-    """What a producer is to be told.
+    """Says whether a producer must pause, or is refused.
 
     Attributes:
         pause_ms: how long it is to wait before it sends more.
-        refusal: for a producer that takes refusals; None: its records are welcome.
+        refusal: the error for a producer that handles refusals, or None if its records are accepted.
         group: the group that has used most of its limit.
     """
 

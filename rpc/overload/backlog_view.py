@@ -1,4 +1,4 @@
-"""How much groups have used of the backlog limits of a topic, for people and metrics."""
+"""Reports how much of a topic's backlog limits the groups have used, for commands and metrics."""
 
 from __future__ import annotations
 

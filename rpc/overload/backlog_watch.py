@@ -1,4 +1,4 @@
-"""What a broker knows of a topic that limits backlogs, from one reading to the next."""
+"""Keeps what a broker knows about a topic with backlog limits between two readings."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ _RATE_ERROR = 0.25
 
 
 class Use(NamedTuple):
-    """How much is used of the limits of a topic, by the group that has used most.
+    """Says how much of a topic's limits is used, by the group that has used most.
 
     Attributes:
-        group: None: no group counts.
-        share: from 1 on publishes are refused.
+        group: that group, or None if no group counts.
+        share: the used fraction. From 1 on, publishes are refused.
         expected: what it will come to if the group goes on at its pace; no less than ``share``.
     """
 
@@ -46,13 +46,13 @@ class Use(NamedTuple):
 
 
 class WatchedTopic:
-    """What is known of a topic.
+    """Holds the last reading of a topic's backlogs, and what was published since.
 
     Attributes:
         found: the last complete reading.
         added: records on their way since then.
         next_at: when more may be read.
-        reading: one that is not complete.
+        reading: a reading that is under way.
     """
 
     __slots__ = (
@@ -89,7 +89,7 @@ class WatchedTopic:
             self._rates[each.limit.group].met(each, now)
 
     def is_stale(self, now: float, use: Use) -> bool:
-        """Whether to read anew, now that so much of a limit seems to be used."""
+        """Tell whether to read the backlogs again. A reading ages sooner when a limit is near."""
         good = _GOOD_S if use.expected < SLOW_FROM else _GOOD_WHEN_CLOSE_S
         return self.reading is None and now >= self.next_at and now - self.read_at >= good
 
@@ -166,10 +166,10 @@ class Ages:
 
 
 class SettleRate:
-    """How many records a second a group settles while it has enough to do: its best of the last minute.
+    """Measures a busy group's best rate of the last minute, in settled records a second.
 
-    The age of records tells too late that they are too many: it goes on growing long after producers have
-    stopped. How long the last one will have to wait is known at once, from this.
+    The age of records shows an overload too late, because it keeps growing long after producers have stopped.
+    This rate says at once how long the newest record will wait.
     """
 
     __slots__ = ("_best", "_best_at", "_done", "_since", "_waiting")

@@ -37,17 +37,17 @@ _FLUSH_S = 2.0
 #: Collectors drop a request of more than 4 MiB. With the longest names a point has less than 1 KiB.
 _POINTS_PER_REQUEST = 4_000
 
-#: Interval between two looks for topics and groups that are gone. Their series go at the second look.
+#: Seconds between two checks for deleted topics and groups. The second check removes their series.
 _SWEEP_S = 60.0
 
 
 class Telemetry:
-    """A running exporter; ``sink`` takes the events of all layers, from any thread.
+    """Exports a broker's metrics and spans. ``sink`` takes the events of all layers, from any thread.
 
     Args:
-        resource: what it says of the broker itself.
-        tracers: for spans; None: none are made.
-        exporters: of spans and metrics; a stop that takes long ends them.
+        resource: the attributes that identify the broker.
+        tracers: makes the spans. With None, no spans are made.
+        exporters: send the spans and metrics. A stop that takes too long shuts them down.
         counts: keep series, for ``text`` and ``collect``.
         trace_ratio: see ``spans.handlers``.
     """
@@ -68,7 +68,7 @@ class Telemetry:
         self._missing: Missing | None = None
         self._swept_at = time.monotonic()
         self._known: set[object] = set()
-        #: A scrape and an export may come together.
+        #: A scrape and an export may run at the same time.
         self._lock = threading.Lock()
         self._began_ns = time.time_ns()
         made = []
@@ -88,12 +88,12 @@ class Telemetry:
 
     @property
     def sink(self) -> EventSink:
-        """Where the layers send their events."""
+        """Return the function to which the layers send their events."""
         return self._on_event
 
     @property
     def prometheus_port(self) -> int | None:
-        """The port Prometheus text is served on, if it is."""
+        """Return the port of the Prometheus page, or None if no page is served."""
         return None if self._page is None else self._page.port
 
     def serve(self, where: str) -> None:
@@ -112,7 +112,7 @@ class Telemetry:
         """Read these gauges at every collection.
 
         Args:
-            missing: tells which topics or groups no longer exist; their series go.
+            missing: tells which topics or groups no longer exist, so that their series are dropped.
         """
         self._missing = missing
         self._read = read
@@ -128,7 +128,7 @@ class Telemetry:
         return otlp.data(self._resource, self._instruments, now, self._began_ns)
 
     def _look(self) -> gauges.BrokerGauges | None:
-        """Read the gauges, and bring the series in line with what exists."""
+        """Read the gauges. Start the counters of new topics and groups, and drop those of deleted ones."""
         if self._read is None:
             return None
         now = self._read()
@@ -140,7 +140,7 @@ class Telemetry:
         return now
 
     def _begin(self, now: gauges.BrokerGauges) -> None:
-        """Let the counters of what a leader has not met before start at 0."""
+        """Start the counters of new topics and groups at 0, so that a first event shows as an increase."""
         known: set[object] = {metrics.GroupKnown(each.group) for each in now.groups.members}
         known.update(metrics.TopicKnown(each.topic) for each in now.topics.sizes)
         known.update(metrics.DeadLetterTopicKnown(each.topic) for each in now.groups.dead)

@@ -1,4 +1,4 @@
-"""What is read at the moment of a scrape instead of being counted on the way."""
+"""Declares the metrics that a scrape reads from the broker's state, as opposed to those that are counted."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from holdfast.v1 import archive_pb2, monitoring_pb2, replays_pb2, routes_pb2
 
 @dataclass(frozen=True, slots=True)
 class FollowerLag:
-    """How far a follower's durable log end is behind the leader's, in entries."""
+    """Says by how many entries a follower's durable log is behind the leader's."""
 
     peer: str
     entries: int
@@ -21,7 +21,7 @@ class FollowerLag:
 
 @dataclass(frozen=True, slots=True)
 class GroupLag:
-    """How far a group is behind in a partition, and what of it waits or is parked."""
+    """Says how far a group is behind in a partition, and how many records are retried or parked."""
 
     group: str
     topic: str
@@ -34,7 +34,7 @@ class GroupLag:
 
 @dataclass(frozen=True, slots=True)
 class GroupMembers:
-    """How many members a group has, how many records they have, and how many handlers, free or busy."""
+    """Counts a group's members, their records in flight, their handlers, and the handlers that are busy."""
 
     group: str
     members: int
@@ -45,7 +45,7 @@ class GroupMembers:
 
 @dataclass(frozen=True, slots=True)
 class DeadLetters:
-    """How many records of a dead-letter topic were neither redriven nor discarded."""
+    """Counts the records of a dead-letter topic that were neither redriven nor discarded."""
 
     topic: str
     records: int
@@ -53,7 +53,7 @@ class DeadLetters:
 
 @dataclass(frozen=True, slots=True)
 class TopicSize:
-    """The bytes of a topic's records, as they are stored."""
+    """Holds the stored size of a topic's records."""
 
     topic: str
     bytes: int
@@ -61,7 +61,7 @@ class TopicSize:
 
 @dataclass(frozen=True, slots=True)
 class BacklogUse:
-    """How much a group has used of the backlog that a topic allows it; from 1 on producers are refused."""
+    """Holds the share of a topic's backlog limit that a group has used. From 1 on, publishes are refused."""
 
     topic: str
     group: str
@@ -79,12 +79,12 @@ class TopicTimers:
 
 @dataclass(frozen=True, slots=True)
 class GroupsMoment:
-    """A moment of the groups.
+    """Holds the gauges of the groups at one moment.
 
     Attributes:
-        truncated: partitions of theirs that are not shown.
-        left_out: groups that are not among ``members``.
-        dead_left_out: dead-letter topics that are not among ``dead``.
+        truncated: the number of the groups' partitions that are not shown.
+        left_out: the number of groups that are not among ``members``.
+        dead_left_out: the number of dead-letter topics that are not among ``dead``.
     """
 
     lags: tuple[GroupLag, ...] = ()
@@ -97,7 +97,7 @@ class GroupsMoment:
 
 @dataclass(frozen=True, slots=True)
 class TopicsMoment:
-    """A moment of the topics; ``left_out``: those that are not shown."""
+    """Holds the gauges of the topics at one moment. ``left_out`` counts the topics that are not shown."""
 
     sizes: tuple[TopicSize, ...] = ()
     left_out: int = 0
@@ -107,7 +107,7 @@ class TopicsMoment:
 
 @dataclass(frozen=True, slots=True)
 class BrokerGauges:
-    """A moment of one broker."""
+    """Holds the gauges of one broker at one moment."""
 
     is_leader: bool
     term: int
@@ -154,12 +154,12 @@ class BrokerGauges:
     outboxes: Collection[monitoring_pb2.OutboxReport] = ()
 
 
-#: The values of a series' labels, and its own.
+#: Holds the values of a series' labels, and the value of the series.
 Row = tuple[tuple[str | int, ...], float]
 
 
 class Gauge(NamedTuple):
-    """A metric that is read; ``counts``: it only grows."""
+    """Declares a metric that is read at each scrape. With ``counts``, its value only grows."""
 
     name: str
     unit: str
@@ -218,7 +218,7 @@ def _left_out(now: BrokerGauges) -> Collection[Row]:
     )
 
 
-#: Of groups and topics only the leader shows series, so that sums over brokers count each once.
+#: Only the leader shows series of groups and topics, so that sums over brokers count each once.
 #: No gauge has the unit "1", because collectors append `_ratio` to the name of such a gauge.
 GAUGES = (
     _one(

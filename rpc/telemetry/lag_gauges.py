@@ -19,21 +19,20 @@ from holdfast.storage import groups, members, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Store, Table
 
-#: Series of one instrument, and groups and partitions looked at for them: more would make a scrape long
-#: for everybody.
+#: These limits on the series of one metric, and on the groups and partitions read, keep a scrape short.
 MAX_SERIES = 1_000
 MAX_ROWS = 2_000
-#: Definitions that one look reads, to find the topics of dead letters.
+#: One scrape reads at most this many definitions to find the dead-letter topics.
 _DEFINITIONS = 500
-#: So many names of groups are read at each look; of more, they are kept for so many seconds.
+#: Up to this many group names are read at each scrape. More names are cached for the time below.
 _FEW = 1_000
 _NAMES_S = 60.0
-#: Dead-letter topics that are shown.
+#: At most this many dead-letter topics are shown.
 _MAX_DEAD = 200
 
 
 class LagGauges:
-    """What a leader's gauges show of groups; called by one thread at a time.
+    """Reads the gauges of groups. Only one thread at a time may call it.
 
     Only the leader answers, so that a sum over nodes counts each lag once.
     Groups with members come first, then whoever is behind. With more groups than
@@ -92,7 +91,7 @@ class LagGauges:
         # Sorting is stable: groups with members stay before others.
         found.sort(key=lambda lag: (lag.group not in counts, lag.records == 0))
         shown = found[: self._max_series]
-        # What was not looked at is as good as what has been begun with: that is known without a look.
+        # After an incomplete scan, the number of stored positions estimates the total at no further cost.
         total = len(found) if complete else max(len(found), begun)
         others = (name for name in names if name not in counts)
         listed = list(islice(chain(counts, others), self._max_series))
@@ -137,7 +136,7 @@ class LagGauges:
                     if looked >= most:
                         return
             except UnknownGroupError:
-                pass  # it was deleted since the last look, or its members are about to go
+                pass  # The group was deleted since the last scrape, or its members are about to go.
             done.add(name)
 
         for name in dict.fromkeys((*self._behind, *counts)):
@@ -148,7 +147,7 @@ class LagGauges:
             if looked >= most:
                 break
             if name not in done:
-                # Series that come and go with the turn would say nothing.
+                # Idle groups are omitted unless all fit, or else their series would come and go.
                 look(name, behind_only=not all_fit)
             self._looks.after = name
         self._behind = list(dict.fromkeys(lag.group for lag in found if lag.records))
@@ -179,10 +178,10 @@ class LagGauges:
 
 
 class _Names:
-    """The names of all groups, in order. Thousands are read anew when their number changes, or each minute.
+    """Lists all group names in order. Thousands are read again only each minute or if their number changes.
 
     Attributes:
-        known: the same as a set.
+        known: the same names as a set.
     """
 
     def __init__(self) -> None:
@@ -208,7 +207,7 @@ class _Round:
         self.after = ""
 
     def turn(self, names: Sequence[str]) -> Iterator[str]:
-        """All names once, in order, from the one behind ``after`` as it is now."""
+        """Yield each name once, beginning with the one that follows ``after``, and wrapping around."""
         begin = bisect_right(names, self.after)
         yield from names[begin:]
         yield from names[:begin]
@@ -225,7 +224,7 @@ def _dead_letter_topic(definition: bytes) -> str:
 
 
 def _members(reader: Reader) -> dict[str, int]:
-    """How many members each group has that has any."""
+    """Count the members of each group that has any."""
     counts: dict[str, int] = {}
     for name, _, _ in members.scan_all(reader):
         counts[name] = counts.get(name, 0) + 1

@@ -18,7 +18,7 @@ from holdfast.common.redeliveries import Cause
 from holdfast.rpc.node import events as rpc
 from holdfast.rpc.telemetry.prometheus import Histogram, Instruments
 
-#: Seconds: from below one fsync to past an election.
+#: These bounds, in seconds, range from less than one fsync to more than an election.
 _LATENCY_BUCKETS = [
     0.0001,
     0.00025,
@@ -39,13 +39,13 @@ _LATENCY_BUCKETS = [
 _SIZE_BUCKETS = [float(4**n) for n in range(3, 13)]  # 64 B to 16 MiB
 _COUNT_BUCKETS = [1.0, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000]
 
-#: Instruments of what a record may be charged with.
+#: Names the counter for each way in which a member can fail a record.
 _CAUSES = {
     "nack": "nacks",
     "rejected": "rejected",
     "parked": "parked",
 }
-#: Instruments of the causes for which the leader takes records back.
+#: Names the counter for each cause for which the leader takes records back.
 _TAKEN_BACK: dict[str, str] = {
     Cause.DEATH: "lost",
     Cause.RECONNECTION: "lost",
@@ -81,21 +81,21 @@ Handler = Callable[[Any], None]
 
 @dataclass(frozen=True, slots=True)
 class GroupKnown:
-    """A leader has met a group: its counters start at 0, so that the first event is an increase."""
+    """Starts a group's counters at 0 on the leader, so that the first event shows as an increase."""
 
     group: str
 
 
 @dataclass(frozen=True, slots=True)
 class TopicKnown:
-    """A leader has met a topic, likewise."""
+    """Starts a topic's counters at 0 on the leader."""
 
     topic: str
 
 
 @dataclass(frozen=True, slots=True)
 class DeadLetterTopicKnown:
-    """A leader has met a topic that takes dead letters, likewise."""
+    """Starts a dead-letter topic's counters at 0 on the leader."""
 
     topic: str
 

@@ -35,7 +35,7 @@ logger = logging.getLogger(__name__)
 
 _SCOPE = InstrumentationScope("holdfast")
 _CUMULATIVE = AggregationTemporality.CUMULATIVE
-#: OTLP does without them, the SDK's types do not.
+#: A histogram's minimum and maximum are optional in OTLP, but the SDK's types require the arguments.
 _NO_EXTREMES: dict[str, Any] = {"min": None, "max": None}
 #: Seconds between two exports, unless OpenTelemetry's own variable names another time.
 _INTERVAL_S = 60.0
@@ -96,7 +96,7 @@ def _read(gauge: gauges.Gauge, now: gauges.BrokerGauges, began_ns: int, at: int)
 
 
 def _number(labels: dict[str, str | int], since_ns: int, at: int, value: float) -> NumberDataPoint:
-    # Some are truth values, which the exporter refuses, with all else that it was given.
+    # Some gauges are booleans, and one boolean would make the exporter refuse the whole export.
     return NumberDataPoint(labels, since_ns, at, int(value) if isinstance(value, bool) else value)
 
 

@@ -1,4 +1,4 @@
-"""The HTTP page that Prometheus reads."""
+"""Serves the HTTP page that Prometheus reads."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from holdfast.common.http_server import text_server
 from holdfast.common.members import Address
 from holdfast.errors import HoldfastError, PortInUseError
 
-#: How long a text is served again. A scraper that has given up leaves its request behind: those that
-#: wait for one text cost no more than one.
+#: The page is cached this long, so that the waiting requests of scrapers that have given up share one text.
 _KEPT_S = 1.0
 
 
@@ -50,7 +49,7 @@ class Page:
 
     @property
     def port(self) -> int:
-        """The port it is served on."""
+        """Return the port on which the page is served."""
         return int(self._server.server_address[1])
 
     def close(self) -> None:

@@ -15,9 +15,9 @@ from functools import lru_cache
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-#: Series of one counter or histogram. What comes beyond is counted together, in one more.
+#: A counter or histogram has at most this many series. Further label sets share one overflow series.
 MAX_SERIES = 2_000
-#: The label of that one, as the OpenTelemetry SDK names it.
+#: The label of the overflow series, as the OpenTelemetry SDK names it.
 _OVERFLOW = ("otel_metric_overflow",), ("true",)
 
 _SUFFIXES = {"s": "_seconds", "By": "_bytes"}
@@ -49,7 +49,7 @@ def _escaped(value: object) -> str:
 
 
 class Point(NamedTuple):
-    """What was counted for one label set since a time; ``buckets`` of a histogram."""
+    """Holds the total of one label set since a time. For a histogram, it also holds the buckets."""
 
     labels: dict[str, Any]
     since_ns: int
@@ -58,19 +58,19 @@ class Point(NamedTuple):
 
 
 class _Series:
-    """One label set: what was counted, and its text as long as nothing more is."""
+    """Holds the counts of one label set, and caches their text until they change."""
 
     __slots__ = ("buckets", "form", "moves", "shown", "since_ns", "swept", "text", "total", "values")
 
     def __init__(self, values: Mapping[str, Any], form: str, buckets: int) -> None:
         self.values = values
-        #: The text but for the numbers.
+        #: The template of the series' text, with placeholders for the numbers.
         self.form = form
         self.since_ns = time.time_ns()
         self.total: float = 0
         self.buckets = [0] * buckets
         self.text = ""
-        #: How often something was counted: up to now, in ``text``, and at the last sweep.
+        #: The number of updates: up to now, when ``text`` was made, and at the last sweep.
         self.moves = 0
         self.shown = self.swept = -1
 
@@ -160,7 +160,7 @@ class Instrument:
 
 
 class Counter(Instrument):
-    """A sum that only grows."""
+    """Keeps a sum that only grows."""
 
     def add(self, amount: float, attributes: Mapping[str, Any] | None = None) -> None:
         """Count; 0 makes the series."""

@@ -1,4 +1,4 @@
-"""What telemetry reads of a broker at the moment of a scrape."""
+"""Reads a broker's state for a scrape."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
 
-#: Topics that are shown, and partitions read for them: more would make a scrape long for everybody.
+#: These limits on the topics shown, and on the partitions read for them, keep a scrape short.
 MAX_TOPICS = 1_000
 MAX_PARTITIONS = 4_000
-#: The sizes of so many partitions are read at each scrape; those of more are kept for so many seconds.
+#: The sizes of up to this many partitions are read at each scrape. More are cached for the time below.
 _FEW = 1_000
 _SIZES_S = 60.0
 
@@ -49,7 +49,7 @@ def _wall_us() -> int:
 
 
 class GaugeSource:
-    """A moment of one broker, read anew when the last one is older than ``max_age_s``.
+    """Returns the gauges of one broker, and reads them again when they are older than ``max_age_s``.
 
     Called on the threads of the exporter and of the Prometheus page. All it reads may be
     read from any thread: immutable snapshots, counters, a read transaction.
@@ -98,7 +98,7 @@ class GaugeSource:
         self._last: BrokerGauges | None = None
 
     def __call__(self) -> BrokerGauges:
-        with self._lock:  # a scrape and an export may come together
+        with self._lock:  # A scrape and an export may run at the same time.
             now = time.monotonic()
             if self._last is None or now - self._read_at > self._max_age_s:
                 gauges = read_gauges(
@@ -140,11 +140,11 @@ def read_gauges(
     try:
         moment = groups()
     except HoldfastError:
-        moment = GroupsMoment()  # the store is closing
+        moment = GroupsMoment()  # The store is closing.
     try:
         known, of_topics = _of_topics(store, sizes or _read_sizes) if leading else (0, TopicsMoment())
     except HoldfastError:
-        known, of_topics = 0, TopicsMoment()  # likewise
+        known, of_topics = 0, TopicsMoment()  # The store is closing.
     running_erasures, needs_vacuum, untracked_topics = _erasures(store)
     return BrokerGauges(
         is_leader=leading,
@@ -227,7 +227,7 @@ def missing(store: Store, kind: str, names: Collection[str]) -> Collection[str]:
                 return set(names).difference([topic.name for topic in topics.scan(reader)])
             return [name for name in names if not group_rows.exists(reader, name)]
     except HoldfastError:
-        return ()  # the store is closing
+        return ()  # The store is closing.
 
 
 def memory_bytes() -> int | None:
@@ -269,7 +269,7 @@ def _of_topics(store: Store, sizes: Callable[[Reader], TopicsMoment]) -> tuple[i
 
 
 class _Sizes:
-    """The sizes of topics. Those of many are read anew when partitions come or go, or each minute."""
+    """Reads the sizes of topics. Many are read again only each minute, or when partitions come or go."""
 
     def __init__(self, stamp_us: Callable[[], int]) -> None:
         self._stamp_us = stamp_us
@@ -289,7 +289,7 @@ def _read_sizes(reader: Reader, stamp_us: Callable[[], int] = _wall_us) -> Topic
     for topic_id, _, state in islice(partitions.scan_states(reader), MAX_PARTITIONS):
         known[topic_id] = known.get(topic_id, 0) + state.bytes
     if reader.count(Table.PARTITIONS) > MAX_PARTITIONS:
-        known.popitem()  # not all of its partitions were read
+        known.popitem()  # Not all partitions of the last topic were read.
     rows, now_us = list(topics.scan(reader)), stamp_us()
     shown = [row for row in rows if row.id in known][:MAX_TOPICS]
     return TopicsMoment(

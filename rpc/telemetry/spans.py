@@ -28,11 +28,11 @@ _NS = 1_000_000_000
 
 
 def handlers(tracer: Tracer, ratio: float = 1.0) -> dict[type, Handler]:
-    """A span-making handler per event type.
+    """Return, for each type of event, a handler that makes its span.
 
     Args:
-        ratio: share of the broker's own traces that are kept. It is drawn here, before a span is made: to
-            make one and drop it costs as much as to serve many records.
+        ratio: the share of the broker's own traces that are kept. Sampling precedes the span, because making
+            and dropping a span costs as much as serving many records.
     """
     propagator = TraceContextTextMapPropagator()
 
@@ -45,7 +45,7 @@ def handlers(tracer: Tracer, ratio: float = 1.0) -> dict[type, Handler]:
         return random.random() < ratio
 
     def context_of(trace: TraceContext) -> Context:
-        # One that does not parse is none: the span begins a trace of its own.
+        # If the headers cannot be parsed, the span begins a trace of its own.
         return propagator.extract(trace._asdict())
 
     def publish(

@@ -20,7 +20,7 @@ from holdfast.text.advice import pause_advice
 
 @dataclass(frozen=True, slots=True)
 class MemberRequest:
-    """What was said of the member and its group; None: nothing."""
+    """Holds the options for the member and its group. An option that was not given is None."""
 
     id: str | None = None
     ordering: str | None = None
@@ -35,7 +35,7 @@ class MemberRequest:
 
 @dataclass(frozen=True, slots=True)
 class ConsumeRequest:
-    """What ``holdfast consume`` was asked for."""
+    """Holds the arguments of ``holdfast consume``."""
 
     topics: tuple[str, ...]
     group: str
@@ -118,7 +118,7 @@ async def _group(bus: holdfast.Client, name: str) -> GroupInfo | None:
 
 
 def _definition(request: ConsumeRequest, has: GroupDefinition | None) -> GroupDefinition:
-    """What a member asks of the group: what was said, and nothing else."""
+    """Return the definition that the member asks for. It holds only the options that the user gave."""
     wants, fields = request.wants, dict[str, Any]()
     if has is None:
         fields |= {"topics": request.topics, "start": _initial(request.start)}

@@ -54,7 +54,7 @@ async def print_letters(
 
 
 async def count_letters(bus: holdfast.Client, topic: str, chosen: DeadLetterFilter, limit: int | None) -> int:
-    """How many dead letters a discard would take."""
+    """Count the dead letters that a discard would remove."""
     await note_unknown_group(bus, chosen.group)
     return (await bus.discard_dead_letters(topic, chosen, limit=limit, dry_run=True)).matched
 
@@ -129,7 +129,7 @@ async def run_discard(
 
 
 def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
-    """A dead letter for programs."""
+    """Return the JSON form of a dead letter."""
     row: dict[str, object] = {
         **attributes(letter, "topic partition offset group"),
         "origin": {

@@ -13,7 +13,7 @@ _ROUNDS = 5
 
 @dataclass(frozen=True, slots=True)
 class DigestRow:
-    """One partition on each node; ``expected`` is the number of nodes."""
+    """Holds each broker's digest of one partition. ``expected`` is the number of brokers."""
 
     topic: str
     partition: int
@@ -22,7 +22,7 @@ class DigestRow:
 
     @property
     def verdict(self) -> Literal["equal", "differ", "busy"]:
-        """``busy``: it was written to between the answers, so that they cannot be compared."""
+        """Compare the replicas. ``busy`` means that a write between the answers prevents a comparison."""
         found = self.replicas.values()
         if len(found) == self.expected and len({(r.end_offset, _digests(r)) for r in found}) == 1:
             return "equal"
@@ -36,7 +36,7 @@ class DigestRow:
         return max(replica.end_offset for replica in self.replicas.values())
 
     def shown(self) -> str:
-        """The digest, or each node's when they are not equal."""
+        """Return the common digest, or each broker's digest if they are not equal."""
         if self.verdict == "equal":
             return _digests(next(iter(self.replicas.values())))
         return "  ".join(f"{node}={_digests(r)}@{r.end_offset}" for node, r in self.replicas.items())
@@ -44,14 +44,14 @@ class DigestRow:
 
 @dataclass(frozen=True, slots=True)
 class DigestView:
-    """The replicas that were compared."""
+    """Holds the replicas that were compared."""
 
     nodes: list[str]
     rows: list[DigestRow]
 
     @property
     def verdict(self) -> Literal["equal", "differ", "busy"]:
-        """The worst of the rows'."""
+        """Return the worst verdict of all rows."""
         found = {row.verdict for row in self.rows}
         return "differ" if "differ" in found else "busy" if "busy" in found else "equal"
 

@@ -27,13 +27,13 @@ from holdfast.text.text_input import utf8_lines
 def from_export(
     stream: BinaryIO, name: str, advance: Callable[[int], None] = lambda _count: None, *, topic: str = ""
 ) -> Iterator[Event]:
-    """The records that ``holdfast export`` wrote, each as it was.
+    """Yield the records that ``holdfast export`` wrote, unchanged.
 
     Args:
         topic: the topic that gets the records, in which redriven copies must stay copies.
 
     Raises:
-        InvalidArgumentError: a line that is none of them; the message names it.
+        InvalidArgumentError: a line is not an exported record. The message names the line.
     """
     for number, line in enumerate(utf8_lines(stream, name, advance=advance), 1):
         if not line.strip():
@@ -61,10 +61,10 @@ def from_export(
 
 
 def _content(row: dict[str, Any], name: str) -> bytes | None:
-    """What ``output.text_or_base64`` wrote.
+    """Decode a field that ``text_or_base64`` wrote.
 
     Raises:
-        KeyError, TypeError, ValueError, AttributeError: it is not there, or something else.
+        KeyError, TypeError, ValueError, AttributeError: the field is missing or malformed.
     """
     encoded = row.get(f"{name}_base64")
     if encoded is not None:
@@ -135,10 +135,10 @@ async def _has_delayed(bus: holdfast.Client, topic: str) -> bool:
 
 @contextmanager
 def whole_file(path: Path) -> Iterator[BinaryIO]:
-    """A file that appears under its name when it is complete and on disk; with ``.gz`` it is compressed.
+    """Open a file that gets its name only when it is complete and on disk. A ``.gz`` file is compressed.
 
     Raises:
-        FileExistsError: it is there already.
+        FileExistsError: the file exists already.
     """
     _check_absent(path)
     unfinished = path.with_name(f".{path.name}.{os.getpid()}")

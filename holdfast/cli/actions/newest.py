@@ -1,4 +1,4 @@
-"""The newest records of a topic, whichever partitions they are in."""
+"""Finds the newest records of a topic, across all its partitions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Newest:
         self._live = False
 
     def take(self, record: holdfast.Record) -> None:
-        """The next record of its partition."""
+        """Keep a record if it is among the newest, or print it if the replay has caught up."""
         if self._live:
             self._write(record)
             return
@@ -36,7 +36,7 @@ class Newest:
             heapq.heappushpop(self._held, item)
 
     def caught_up(self) -> None:
-        """All that there was has been taken; once is enough."""
+        """Print the kept records, and from now on print each record at once."""
         self._live = True
         for _, record in sorted(self._held):
             self._write(record)

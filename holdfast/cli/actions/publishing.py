@@ -20,9 +20,10 @@ from holdfast.text.sizes import counted
 
 @dataclass(slots=True)
 class Published:
-    """What has been acknowledged: per partition its first and last offset and how many.
+    """Holds the first offset, the last offset and the count of each partition's acknowledged records.
 
-    ``repeats``: how many more had been stored before under their idempotency keys; None: without keys.
+    ``repeats`` counts the records that were already stored under their idempotency keys. It is None if the
+    records have no such keys.
     """
 
     topic: str
@@ -58,14 +59,14 @@ class Published:
 
 @dataclass(frozen=True, slots=True)
 class Wishes:
-    """What was asked for beside the records.
+    """Holds the options of a publish.
 
     Attributes:
         timeout: seconds to try for each request.
-        skip: leave out so many records, the first ones: they were published before.
-        headers: of every record.
-        partition: of every record; None: by key.
-        priority: of every record; None: the topic's.
+        skip: the number of first records to leave out, because they were published before.
+        headers: the headers of every record.
+        partition: the partition of every record. With None, the key decides.
+        priority: the priority of every record. With None, the topic's priority applies.
     """
 
     timeout: float
@@ -122,7 +123,7 @@ def _after(events: Iterator[Event], skip: int) -> Iterator[Event]:
 
 
 def _progress(appender: Appender, source: Source, skipped: int) -> str:
-    """How far it has come, and how to publish the rest; empty when nothing is done."""
+    """Say how much was published, and how to publish the rest. Return an empty string if nothing was."""
     if not appender.done and not appender.doubtful:
         return ""
     text = f"published {counted(appender.done, 'record')}" if appender.done else "no record was acknowledged"

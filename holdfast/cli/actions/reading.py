@@ -20,7 +20,7 @@ from holdfast.text.time_text import format_time, moment
 
 @dataclass(frozen=True, slots=True)
 class ReplayRequest:
-    """What ``holdfast replay`` was asked for."""
+    """Holds the arguments of ``holdfast replay``."""
 
     topic: str | tuple[str, ...]
     start: At
@@ -36,7 +36,7 @@ class ReplayRequest:
 
 
 def say_waiting(group: str = "") -> None:
-    """For the person who sees an empty screen."""
+    """Tell a user at a terminal that the command waits for records."""
     if sys.stdout.isatty() and sys.stderr.isatty():
         note(f"waiting for records{f' of group {group}' if group else ''}; Ctrl-C stops")
 
@@ -91,7 +91,7 @@ def replay_options(request: ReplayRequest, bar: ProgressBar) -> dict[str, Any]:
 
 
 def to_place(at: At) -> datetime | int | holdfast.Cut | Literal["earliest", "latest"]:
-    """A position as the client takes it."""
+    """Convert a position to the form that the client takes."""
     if at.kind == "time":
         return moment(at.number)
     if at.kind == "cut":
@@ -115,7 +115,7 @@ def _write_line(record: holdfast.Record, out: Callable[[str], object]) -> None:
 
 
 def as_row(record: holdfast.Record) -> dict[str, object]:
-    """A record for programs, with all that was published of it."""
+    """Return the JSON form of a record, with everything that was published of it."""
     row: dict[str, object] = {
         "topic": record.topic,
         "partition": record.partition,

@@ -1,4 +1,4 @@
-"""What narrower limits of a topic would delete."""
+"""Finds what narrower limits of a topic would delete."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""One module per command or family of commands."""
+"""Has one module for each command or family of commands."""

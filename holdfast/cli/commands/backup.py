@@ -36,7 +36,7 @@ _PRUNE_EVERY_S = 3600.0
 
 
 class _TakeByDefault(TyperGroup):
-    """``holdfast backup DIR`` without the name of a command."""
+    """Lets ``holdfast backup DIR`` take a backup without the name of a subcommand."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args and args[0] not in self.commands and args[0] not in ctx.help_option_names:
@@ -451,7 +451,7 @@ def _as_dict(point: Point) -> dict[str, Any]:
 
 
 class _Shown:
-    """A count on standard error that is overwritten, on a terminal."""
+    """Shows a count on one line of standard error, if that is a terminal."""
 
     def __init__(self, what: str, *, size: bool = True) -> None:
         self._what = what

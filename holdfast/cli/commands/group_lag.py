@@ -75,7 +75,7 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
 
 
 def totals(lags: list[holdfast.PartitionLag]) -> dict[str, tuple[int, str]]:
-    """Of each group all records it is behind, and by how long at most."""
+    """Return each group's total lag in records, and its largest lag in time."""
     records: dict[str, int] = {}
     seconds: dict[str, float] = {}
     for lag in lags:
@@ -85,7 +85,7 @@ def totals(lags: list[holdfast.PartitionLag]) -> dict[str, tuple[int, str]]:
 
 
 def _behind(records: int, seconds: float) -> str:
-    """``1h02m``, ``3m20s``, ``7.5s``: as exact as a person reads it."""
+    """Format a lag as ``1h02m``, ``3m20s`` or ``7.5s``."""
     if not records:
         return "-"
     if seconds < 60:

@@ -12,7 +12,7 @@ from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 
 
 class Basis(StrEnum):
-    """Which of a record's two times is meant."""
+    """Says which of a record's two times is meant."""
 
     RECORD = "record"
     APPEND = "append"

@@ -168,7 +168,7 @@ async def _tell_of_groups(bus: Any, topic: str, timeout: float) -> None:
 
 
 def _some(groups: list[str]) -> str:
-    """The first few names."""
+    """Name the first five groups, and count the rest."""
     more = f" and {len(groups) - 5} more" if len(groups) > 5 else ""
     return f"{'group' if len(groups) == 1 else 'groups'} {', '.join(groups[:5])}{more}"
 

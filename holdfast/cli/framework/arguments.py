@@ -21,13 +21,13 @@ def original_bytes(text: str | None) -> bytes | None:
 
 
 class ValuesCommand(TyperCommand):
-    """A command that takes negative numbers for values, wherever they stand."""
+    """Takes negative numbers as values and not as options, wherever they stand."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         return super().parse_args(ctx, self._numbers_last(args))
 
     def _numbers_last(self, args: list[str]) -> list[str]:
-        """The same arguments with all values behind ``--``, when a negative number is among them."""
+        """Move all values behind ``--`` if a negative number is among them."""
         taking = {name for param in self.params if not getattr(param, "is_flag", True) for name in param.opts}
         options: list[str] = []
         values: list[str] = []

@@ -1,4 +1,4 @@
-"""``--context`` for every command that speaks to brokers, so that none has to declare it."""
+"""Adds ``--context`` to every command that calls brokers, so that none has to declare it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from holdfast.cli.framework.repeated_options import warn_overridden
 
 
 def with_context(app: typer.Typer) -> Any:
-    """The tree of commands, in which all that take ``--endpoint`` take ``--context`` as well."""
+    """Return the tree of commands, with ``--context`` added to all that take ``--endpoint``."""
     tree = get_command(app)
     option = _option()
     tree.params.append(option)
@@ -29,7 +29,7 @@ def _extend(command: Any, option: Any) -> None:
 
 
 def _option() -> Any:
-    """The option, made by a command that has no other."""
+    """Make the option by declaring a command that has no other."""
     carrier = typer.Typer(add_completion=False)
 
     @carrier.command()

@@ -72,11 +72,11 @@ Timeout = Annotated[
 
 
 def find_target(endpoints: str) -> tuple[list[str], Target]:
-    """The addresses to call, and how: from options, the environment, or a context.
+    """Return the addresses to call and the credentials, from options, the environment or a context.
 
     Raises:
         ConfigurationError: there is no such context.
-        typer.BadParameter: an address is none.
+        typer.BadParameter: an address is invalid.
     """
     from holdfast.common.contexts import find
     from holdfast.common.target import Target
@@ -88,10 +88,10 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
 
 
 def split_endpoints(text: str) -> list[str]:
-    """The addresses of ``--endpoint``.
+    """Split the value of ``--endpoint`` into addresses.
 
     Raises:
-        typer.BadParameter: there is none, or one has no port.
+        typer.BadParameter: the text has no address, or an address lacks its port.
     """
     found = [part.strip() for part in text.split(",") if part.strip()]
     for part in found:
@@ -116,10 +116,10 @@ def record_place(text: str, argument: str) -> places.Place:
 
 
 def parse_size(text: str, option: str) -> int:
-    """Bytes of ``500MB``, ``64GiB`` or a plain number (units are powers of 1024).
+    """Parse ``500MB``, ``64GiB`` or a plain number as bytes. All units are powers of 1024.
 
     Raises:
-        typer.BadParameter: not of that form.
+        typer.BadParameter: the text has another form.
     """
     with parsing(option):
         return sizes.parse_size(text)

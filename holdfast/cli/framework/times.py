@@ -23,7 +23,7 @@ _MIN_SECONDS = 0.1
 
 @dataclass(frozen=True, slots=True)
 class At:
-    """A place to read from or to: ``number`` is an offset or microseconds since the epoch."""
+    """Names where reading starts or ends. ``number`` is an offset or microseconds since the epoch."""
 
     kind: Literal["earliest", "latest", "offset", "time", "cut"]
     number: int = 0

@@ -12,25 +12,25 @@ from typing import Any
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.sizes import counted
 
-#: Longer than any record that a broker takes: only a quote that is never closed makes such a cell.
+#: No broker accepts a record this long, so only a quote that is never closed makes such a cell.
 _LONGEST_CELL = 64 << 20
-#: A header, with the line breaks in its cells, has ended by then.
+#: The search for the separator reads at most this many lines. A quoted column name can span several.
 _HEADER_LINES = 100
-#: Rows among which the true column names may still be, below a title.
+#: This many rows are searched for the real column names, in case the first line is a title.
 _EARLY = 20
 _SEPARATORS = ",;\t|"
-#: What Excel writes and reads above a table: sep=;
+#: Matches the line by which Excel states the separator above a table, such as "sep=;".
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE | re.DOTALL)
 _NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "space": " "}
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """What a table does not say of itself.
+    """Holds the options that say how a CSV file is laid out.
 
     Attributes:
-        separator: between its fields; None: the one that its header has.
-        title_lines: so many lines stand above the column names.
+        separator: stands between the fields. With None, the header decides.
+        title_lines: the number of lines above the column names.
         decimal_mark: stands before the fraction of a number. With None, an ambiguous number stays text.
     """
 
@@ -87,7 +87,7 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
     kept = [first]
     if separator is None:
         separator = _find_separator(kept, text, f"{name} line {skipped + 1}")
-    # Whoever writes "id, customer" means no column " customer"; a quote counts after the space, too.
+    # In "id, customer", the space is not part of the name. A quote may follow such a space.
     header = _first_rows(kept, text, separator, 1)
     spaced = len(header) == 1 and len(header[0]) > 1 and all(cell[:1] == " " for cell in header[0][1:])
     reader = csv.reader(
@@ -98,10 +98,10 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
     except csv.Error as error:
         raise _unquoted(f"{name} line {skipped + 1}", error) from None
     while columns and not columns[-1]:
-        columns.pop()  # separators at the end of every line
+        columns.pop()  # Some programs end every line with separators.
     _check_names(columns, f"{name} line {skipped + 1}", skipped)
     rows = _rows(reader, len(columns), name, skipped)
-    if not live or len(columns) == 1:  # a title has no separators
+    if not live or len(columns) == 1:  # A single column may be a title.
         rows = itertools.chain(list(itertools.islice(rows, _EARLY)), rows)
     return Table(columns, rows, separator)
 
@@ -116,14 +116,14 @@ def _text(lines: Iterator[bytes], name: str) -> Iterator[str]:
 
 
 def _find_separator(kept: list[str], text: Iterator[str], where: str) -> str:
-    """The separator by which the header has several columns, and the first row as many.
+    """Find the separator that splits the header into several columns, and the first row into as many.
 
     Raises:
-        InvalidArgumentError: there are several.
+        InvalidArgumentError: several separators fit.
     """
     wide = {}
     for separator in _SEPARATORS:
-        if separator in kept[0] or '"' in kept[0]:  # a name may have line breaks
+        if separator in kept[0] or '"' in kept[0]:  # A quoted name may span lines.
             header = _first_rows(kept, text, separator, 1)
             if header and len(header[0]) > 1:
                 wide[separator] = len(header[0])
@@ -143,7 +143,7 @@ def _find_separator(kept: list[str], text: Iterator[str], where: str) -> str:
 
 
 def _first_rows(kept: list[str], text: Iterator[str], separator: str, count: int) -> list[list[str]]:
-    """The first rows by this separator; lines that are read for it are kept."""
+    """Parse the first rows with a separator. The lines that this reads are added to ``kept``."""
 
     def again() -> Iterator[str]:
         for at in range(_HEADER_LINES):

@@ -27,9 +27,11 @@ class Event(NewRecord):
 
 @dataclass(frozen=True, slots=True)
 class Fields:
-    """``--key``, ``--timestamp`` and ``--idempotency-key``: fields of NDJSON and CSV, else the values.
+    """Holds the options ``--key``, ``--timestamp`` and ``--idempotency-key``.
 
-    ``written`` is how all timestamps are written, as ``parse_time`` takes it.
+    For NDJSON and CSV, the options name fields. For other input, they are the values themselves.
+
+    ``written`` is the format of all timestamps, as ``parse_time`` takes it.
     """
 
     key: str | None = None
@@ -51,10 +53,10 @@ def constants(fields: Fields) -> tuple[bytes | None, int | None]:
 
 
 def picked(value: bytes, record: Any, fields: Fields, where: str, line: int) -> Event:
-    """An event, with what is taken from the fields of ``record``.
+    """Make an event whose key, time and idempotency key come from the fields of ``record``.
 
     Raises:
-        InvalidArgumentError: a field is not there, or holds no time or idempotency key; ``where`` is named.
+        InvalidArgumentError: a field is missing, or holds no time or idempotency key.
     """
     key = timestamp = token = None
     if fields.key is not None:
@@ -88,10 +90,10 @@ def _field(record: dict[str, Any], name: str, where: str) -> str:
 
 
 def find_field(wanted: str, known: Iterable[str], where: str) -> str:
-    """The field of this name; letter case and spaces around it do not matter where only one is meant.
+    """Return the known field with this name. Letter case and outer spaces matter only if several fit.
 
     Raises:
-        InvalidArgumentError: there is none.
+        InvalidArgumentError: no field has this name, or several fit.
     """
     names = list(known)
     if wanted in names:
@@ -105,7 +107,7 @@ def find_field(wanted: str, known: Iterable[str], where: str) -> str:
 
 
 def folded(name: str) -> str:
-    """A name for comparisons that are not strict."""
+    """Normalise a name, so that a comparison ignores letter case and outer spaces."""
     return name.strip().casefold()
 
 

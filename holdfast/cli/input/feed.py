@@ -14,13 +14,13 @@ from typing import Self
 
 from holdfast.cli.input.events import Event
 
-#: Events and their bytes read ahead, at most; bounds memory when publishing is slower than reading.
+#: These limits on reading ahead bound the memory when publishing is slower than reading.
 _AHEAD = 10_000
 _AHEAD_BYTES = 8 << 20
 
 
 class Feed:
-    """An asynchronous iterator over portions of what ``source`` yields; raises what it raises."""
+    """Reads ``source`` in a thread, and yields its events in portions. It raises the source's errors."""
 
     def __init__(self, source: Iterator[Event]) -> None:
         self._source = source
@@ -31,7 +31,7 @@ class Feed:
         self._bytes = 0
         self._error: Exception | None = None
         self._ended = self._closed = False
-        # A daemon: a read that blocks must not keep a cancelled command from ending.
+        # The thread is a daemon, because a read that blocks must not keep a cancelled command from ending.
         threading.Thread(target=self._read, name="holdfast-input", daemon=True).start()
 
     def __aiter__(self) -> Self:
@@ -66,7 +66,7 @@ class Feed:
             error = raised
         finally:
             if isinstance(self._source, Generator):
-                self._source.close()  # and with it the file it reads
+                self._source.close()  # This also closes the source's file.
         with self._changed:
             self._ended, self._error = True, error
             self._signal()
@@ -84,5 +84,5 @@ class Feed:
             return True
 
     def _signal(self) -> None:
-        with suppress(RuntimeError):  # the loop has been closed: nobody waits any more
+        with suppress(RuntimeError):  # The loop is closed, so nobody waits any more.
             self._loop.call_soon_threadsafe(self._ready.set)

@@ -4,7 +4,7 @@ from enum import StrEnum
 
 
 class InputFormat(StrEnum):
-    """How the bytes of an input become events."""
+    """Names the ways in which the bytes of an input become events."""
 
     LINES = "lines"
     NDJSON = "ndjson"

@@ -24,12 +24,12 @@ from holdfast.text.text_input import utf8_lines
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """How an input is to be read.
+    """Says how to read an input.
 
     Attributes:
-        encoding: where no byte-order mark tells; None: UTF-8.
-        live: a pipe, on which events may arrive slowly.
-        stated: its format was given, not assumed.
+        encoding: applies if the input has no byte-order mark. None means UTF-8.
+        live: the input is a pipe, on which events may arrive slowly.
+        stated: the user has named the format.
         schema: returns the topic's JSON Schema or None. It is called when the first CSV row is wanted.
     """
 
@@ -48,10 +48,10 @@ _FORMATS = {
 
 
 def format_of(path: Path) -> InputFormat:
-    """The format a file's name says.
+    """Return the format that a file's suffix stands for.
 
     Raises:
-        InvalidArgumentError: the name does not say.
+        InvalidArgumentError: the suffix is unknown.
     """
     name = Path(path.name.lower().removesuffix(".gz"))
     if name.suffix in _FORMATS:
@@ -60,7 +60,7 @@ def format_of(path: Path) -> InputFormat:
 
 
 def from_values(values: Iterable[str], fields: Fields) -> Iterator[Event]:
-    """One event per argument."""
+    """Yield one event for each argument."""
     key, timestamp = constants(fields)
     token = original_bytes(fields.idempotency_key)
     for number, value in enumerate(values, 1):

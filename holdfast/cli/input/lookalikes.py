@@ -13,7 +13,7 @@ from holdfast.cli.output.printing import note
 from holdfast.errors import InvalidArgumentError
 
 _SEPARATORS = ",;\t|"
-#: Lines within which a table or JSON has to begin.
+#: A table or JSON is recognised only if it begins within this many lines.
 _LOOKED_AT = 10
 
 
@@ -47,7 +47,7 @@ def look_at_lines(lines: Iterator[bytes], fields: Fields, name: str) -> Iterator
         rows = {separator: _cells(line, separator) for separator in _SEPARATORS}
         rows = {separator: row for separator, row in rows.items() if len(row) > 1}
         if not rows:
-            yield line  # maybe a title
+            yield line  # The line may be a title.
             continue
         suspects = [(o, text) for o, text in given.items() if any(_among(text, r) for r in rows.values())]
         if not suspects:
@@ -55,7 +55,7 @@ def look_at_lines(lines: Iterator[bytes], fields: Fields, name: str) -> Iterator
         second = next(lines, None)
         alike = [] if second is None else _alike(rows, second)
         for option, text in suspects:
-            # A key that stands in the rows themselves is no column's name.
+            # A key that also occurs in the rows is a value, and not the name of a column.
             if any(not _among(text, row) for row in alike):
                 raise _meant(name, "CSV", option, text)
         if suspects:
@@ -71,7 +71,7 @@ def look_at_lines(lines: Iterator[bytes], fields: Fields, name: str) -> Iterator
 
 
 def _alike(rows: Mapping[str, list[str]], line: bytes) -> list[list[str]]:
-    """The cells of a line, by each separator that gives as many as in the row above."""
+    """Split a line by each separator, and return the results that have as many cells as the row above."""
     cells = [_cells(line, separator) for separator in rows]
     return [row for row, above in zip(cells, rows.values(), strict=True) if len(row) == len(above)]
 
@@ -101,5 +101,5 @@ def _cells(line: bytes, separator: str) -> list[str]:
 
 
 def _among(text: str, names: list[str]) -> bool:
-    """Whether it is one of these, or nearly."""
+    """Return whether a text equals or resembles one of the names."""
     return bool(difflib.get_close_matches(folded(text), [folded(name) for name in names], 1, 0.8))

@@ -1,4 +1,4 @@
-"""Where records to be published come from: arguments, a file, or standard input."""
+"""Opens the source of the records to publish: arguments, a file, or standard input."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from holdfast.cli.input.formats import Reading, format_of, from_stream, from_val
 
 @dataclass(slots=True)
 class Source:
-    """Where events come from; ``bytes_read`` grows as they are read, up to ``total`` when that is known."""
+    """Holds the events of an input. ``bytes_read`` grows as they are read, up to ``total`` if it is known."""
 
     events: Iterator[Event]
     name: str = ""
@@ -38,11 +38,11 @@ class Source:
 def open_source(
     values: list[str], file: Path | None, kind: InputFormat | None, fields: Fields, how: Reading
 ) -> Iterator[Source]:
-    """The one source that the arguments name.
+    """Open the one source that the arguments name.
 
     Raises:
-        typer.BadParameter: none is named, or several.
-        InvalidArgumentError: its format is not known.
+        typer.BadParameter: the arguments name no source, or several.
+        InvalidArgumentError: the file's format is unknown.
     """
     from_stdin = values == ["-"] or (not values and file is None and not sys.stdin.isatty())
     if file is not None:
@@ -71,12 +71,12 @@ def open_source(
 
 
 def standard_input() -> BinaryIO:
-    """A reader of our own: the reading thread may still wait for input when the interpreter ends."""
-    return open(0, "rb", closefd=False)  # closing would wait for that thread
+    """Open standard input apart from ``sys.stdin``, because a thread may still read it when Python exits."""
+    return open(0, "rb", closefd=False)  # Closing would wait for that thread.
 
 
 def sized(stream: BinaryIO, name: str) -> Source:
-    """A source without events yet, which knows how many bytes there are."""
+    """Return a source that has no events yet. It knows its size if the stream is a regular file."""
     status = os.fstat(stream.fileno())
     return Source(iter(()), name, status.st_size if stat.S_ISREG(status.st_mode) else None)
 

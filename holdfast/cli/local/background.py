@@ -93,7 +93,7 @@ def stop(processes: Sequence[_B]) -> list[_B]:
 
 
 def _birth(pid: int) -> str | None:
-    """When a process started, in the kernel's ticks; None when there is no such process."""
+    """Return when a process started, in the kernel's ticks, or None if there is no such process."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (FileNotFoundError, ProcessLookupError):

@@ -26,7 +26,7 @@ _MEMBERS = r"(n1=\S+)?"
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """What `up` did: the leader, and the brokers that had not been running."""
+    """Holds the leader after `up`, and the brokers that `up` had to start."""
 
     leader_id: str
     started: tuple[str, ...]
@@ -34,7 +34,7 @@ class Started:
 
 @dataclass(frozen=True, slots=True)
 class LocalBroker(Background):
-    """One of the brokers: its addresses and files."""
+    """Holds the addresses and files of one local broker."""
 
     node_id: str
     client: str
@@ -42,12 +42,12 @@ class LocalBroker(Background):
 
 
 class LocalBrokers:
-    """The three brokers under a directory.
+    """Manages the three brokers that keep their data below a directory.
 
     Args:
-        directory: made when it is missing.
-        port: client port of the first; None: whatever was used before.
-        secure: whether they demand certificates; None: as before.
+        directory: is created if it is missing.
+        port: the first broker's client port. None keeps the earlier port.
+        secure: whether they demand certificates. None keeps the earlier choice.
     """
 
     def __init__(self, directory: Path, port: int | None = None, secure: bool | None = None) -> None:
@@ -69,7 +69,7 @@ class LocalBrokers:
         self._members = ",".join(f"{b.node_id}={b.client}/{b.peer.rpartition(':')[2]}" for b in self.brokers)
 
     def address_of(self, broker: LocalBroker) -> str:
-        """Where clients reach a broker; a secure one by their certificates."""
+        """Return the address at which clients reach a broker. A secure broker has a port for certificates."""
         host, _, port = broker.client.rpartition(":")
         return broker.client if self.security is None else f"{host}:{int(port) + _CERTIFICATE_PORT}"
 

@@ -12,7 +12,7 @@ ADMIN = "admin"
 
 
 class LocalSecurity:
-    """The certificates in a directory, which are made when they are missing and renewed before they end."""
+    """Creates the certificates of local brokers if they are missing, and renews them before they expire."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

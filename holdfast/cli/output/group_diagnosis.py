@@ -10,7 +10,7 @@ from holdfast.text.plain_text import readable
 
 
 def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
-    """A diagnosis for programs."""
+    """Return the JSON form of a diagnosis."""
     topic, partition, offset = found.place or (None, None, None)
     return {
         **attributes(found, "bottleneck more_workers_help lag waiting members handlers busy"),

@@ -1,4 +1,4 @@
-"""Groups and their records as the command line shows them."""
+"""Prints groups and their records."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from holdfast.text.plain_text import plain, readable
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:
-    """A group for programs; members and partitions when it comes with them."""
+    """Return the JSON form of a group, with its members and partitions if it has any."""
     found = attributes(group, "name implicit generation created_at")
     found["definition"] = None if group.definition is None else _definition(group.definition)
     if group.last_filter_error_at is not None:
@@ -52,7 +52,7 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
 
 
 def list_row(group: GroupInfo) -> list[object]:
-    """A group as a line of a table."""
+    """Return a group's row in the table of groups."""
     definition = group.definition
     if definition is None:
         return [group.name, "not defined", "", "", "", ""]
@@ -115,7 +115,7 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
 
 
 def retry_dict(record: RetryingRecord) -> dict[str, Any]:
-    """A record that waits, for programs."""
+    """Return the JSON form of a record that waits for another attempt."""
     return {
         **attributes(record, "topic partition offset attempts losses parked due_at first_failed_at"),
         "errors": [{"at": at, "error": error} for at, error in record.errors],
@@ -194,7 +194,7 @@ def _summary(group: GroupInfo) -> str:
 
 
 def _tenants(definition: GroupDefinition) -> str:
-    """Whose turn it is, and what limits each has."""
+    """Describe how tenants take turns, and the limits of each tenant."""
     by = "keys" if definition.fair_by == "key" else f"tenants by header {plain(definition.fair_by or '')}"
     limits = []
     if definition.tenant_rate is not None:

@@ -1,4 +1,4 @@
-"""What commands print: tables and text for people, JSON for programs.
+"""Prints tables and text for people, and JSON for programs.
 
 Standard output carries results only; progress and notes go to standard error.
 """
@@ -54,7 +54,7 @@ def shown_second(time: datetime | None) -> str | None:
 
 
 def print_json(value: Mapping[str, Any]) -> None:
-    """One object on one line."""
+    """Print an object as one line of JSON."""
     print(plain(to_json(value)))
 
 
@@ -67,7 +67,7 @@ def print_result(text: str, facts: Mapping[str, Any], *, as_json: bool) -> None:
 
 
 def say(text: str) -> None:
-    """A line of results; what a terminal would take for a command is escaped."""
+    """Print a line of results, with the terminal's control characters escaped."""
     print(_wrapped(text, sys.stdout))
 
 
@@ -85,7 +85,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Non
 
 
 def note(text: str) -> None:
-    """A line for the person at the terminal."""
+    """Print a line for the user on standard error."""
     print(_wrapped(text, sys.stderr), file=sys.stderr, flush=True)
 
 

@@ -20,12 +20,12 @@ class Fetched:
         self._lock = threading.Lock()
 
     def add(self, records: Sequence[Record]) -> None:
-        """These have come."""
+        """Append records that have arrived."""
         with self._lock:
             self._records.extend(records)
 
     def next(self) -> Record | None:
-        """The next one to begin; None: more have to be fetched."""
+        """Take the next record, or return None if more must be fetched."""
         with self._lock:
             return self._records.popleft() if self._records else None
 

@@ -1,4 +1,4 @@
-"""An event loop on a thread of its own."""
+"""Runs an event loop on a thread of its own."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class LoopThread:
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """The event loop."""
+        """Return the event loop."""
         return self._loop
 
     def run(self, work: Coroutine[Any, Any, _T]) -> _T:
@@ -115,7 +115,7 @@ class LoopThread:
 
 
 async def _outcome(work: Coroutine[Any, Any, _T]) -> tuple[_T | None, BaseException | None]:
-    """What came of it. Raised in a task, the end of the program would be that of the loop alone."""
+    """Return the result, or the exit that ``work`` raised. In a task, an exit would end only the loop."""
     try:
         return await work, None
     except (SystemExit, KeyboardInterrupt) as end:

@@ -1,4 +1,4 @@
-"""An asynchronous client on a thread of its own, from its opening to its end, and in forks of the process."""
+"""Runs an asynchronous client on a thread of its own, and renews it in a forked process."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ class ThreadedClient:
 
     @property
     def thread(self) -> LoopThread:
-        """Where the client runs, or ran before it was closed."""
+        """Return the thread on which the client runs or ran. The first use opens the client."""
         if self._thread is None:
             self.check_open()
             return self.open()
@@ -99,7 +99,7 @@ class ThreadedClient:
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop | None:
-        """Where the client runs; None: it does not, yet."""
+        """Return the client's event loop, or None if the client has not started."""
         return None if self._started is None else self._started.loop
 
     @property
@@ -203,7 +203,7 @@ class ThreadedClient:
             thread.try_run(work, seconds)
 
     def renew(self) -> None:
-        """This process is a fork: the thread is not here, and what was sent is the parent's to deliver."""
+        """Reset the client in a forked child, which lacks the thread. The parent delivers what was sent."""
         closed = self.closed
         self.client._session = None
         self._reset()
@@ -233,7 +233,7 @@ class ThreadedClient:
         await self.client.flush()
 
     def _hand_over(self) -> None:
-        """On the loop's thread: take what the callers of ``send`` left."""
+        """Pass on the records that callers of ``send`` have queued. This runs on the loop's thread."""
         with self._lock:
             self._handing = False
         for topic, waiting in list(self._blocked.items()):

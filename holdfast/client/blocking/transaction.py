@@ -1,4 +1,4 @@
-"""A transaction of the synchronous client."""
+"""Wraps a transaction for the synchronous client."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from holdfast.client.publishing.transaction import Transaction, TransactionResul
 
 
 class SyncTransaction:
-    """What ``Transaction`` does, with ``with``. Made by ``SyncClient.transaction``.
+    """Works like ``Transaction``, but in a plain ``with`` block. ``SyncClient.transaction`` makes it.
 
     Args:
-        transaction: of the asynchronous client.
-        run: runs a coroutine on its loop, and waits.
+        transaction: the transaction of the asynchronous client.
+        run: runs a coroutine on that client's loop, and waits for the result.
     """
 
     def __init__(

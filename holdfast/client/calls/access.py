@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class AccessCalls(Calls):
-    """The part of ``Client`` that says who may do what. An administrator may call it."""
+    """Gives ``Client`` the calls that manage grants and tokens. An administrator may call them."""
 
     async def allow(
         self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class BackupCalls(Calls):
-    """The part of ``Client`` that takes backups; ``holdfast.backup`` does the rest, without a cluster."""
+    """Gives ``Client`` the call that takes backups. ``holdfast.backup`` does the rest, without a cluster."""
 
     async def backup(
         self, place: str | os.PathLike[str], *, full: bool = False, report: Report | None = None

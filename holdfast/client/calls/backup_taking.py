@@ -45,13 +45,13 @@ Report = Callable[[int], None]
 
 
 class Taking:
-    """One backup.
+    """Takes one backup.
 
     Args:
-        connection: to the cluster.
-        target: where to; its calls are made in worker threads.
+        connection: the connection to the cluster.
+        target: receives the backup. Its calls are made in worker threads.
         full: copy the tables though the log leads here from the last ones, and replace damaged objects.
-        report: hears of progress.
+        report: is called with the progress.
     """
 
     def __init__(
@@ -175,7 +175,7 @@ class Taking:
             endpoint = self._connection.after(endpoint)
 
     async def _choose(self) -> Endpoint:
-        """A follower that keeps up, so that the leader has less to do; any broker when there is none."""
+        """Choose an up-to-date follower, to spare the leader. If there is none, choose any broker."""
 
         async def ask(endpoint: Endpoint) -> tuple[int, int]:
             try:

@@ -37,7 +37,7 @@ _LOOK_SECONDS = 0.1
 
 
 class ClusterCalls(Calls):
-    """The part of ``Client`` that changes the cluster."""
+    """Gives ``Client`` the calls that change the cluster."""
 
     async def found_cluster(self, *, timeout: Duration | None = None) -> bool:
         """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.

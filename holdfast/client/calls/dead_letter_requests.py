@@ -109,12 +109,12 @@ EVERY = DeadLetterFilter()
 
 @dataclass(frozen=True, slots=True)
 class RedriveResult:
-    """What a redrive has done so far, or would do.
+    """Says what a redrive has done so far, or what it would do.
 
     Attributes:
-        matched: dead letters that were looked at and fit the filter.
-        redriven: published again and taken off the list.
-        refused: left on the list.
+        matched: the number of examined dead letters that fit the filter.
+        redriven: how many were published again and taken off the list.
+        refused: how many were refused, and left on the list.
         last_error: why the last of those was refused.
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
@@ -132,7 +132,7 @@ class RedriveResult:
 
 @dataclass(frozen=True, slots=True)
 class DiscardResult:
-    """What a discard has done so far, or would do; fields as in ``RedriveResult``."""
+    """Says what a discard has done so far, or what it would do. The fields are as in ``RedriveResult``."""
 
     matched: int
     discarded: int
@@ -231,10 +231,10 @@ async def discard(
 async def _stream(
     connection: Connection, timeout: float, method: Method[_Request, _Response], request: _Request
 ) -> AsyncIterator[_Response]:
-    """The answers; another broker is asked as long as none has answered at all.
+    """Yield the responses of a streaming call. Until the first response, a failed call is retried.
 
     Raises:
-        HoldfastError: the broker's, or the last failure.
+        HoldfastError: the broker's error, or the last failure to reach a broker.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
@@ -268,7 +268,7 @@ async def _stream(
 
 
 def from_message(message: groups_pb2.DeadLetter) -> DeadLetter:
-    """A dead letter as brokers tell of it."""
+    """Convert a broker's message to a dead letter."""
     record = message.record
     return DeadLetter(
         topic=message.topic,
@@ -306,7 +306,7 @@ def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
 
 
 def _positive(field: str, value: int | None) -> int:
-    """0 for None: no limit, or the broker's default."""
+    """Check that a number is positive. None becomes 0, which means no limit or the broker's default."""
     if value is None:
         return 0
     if value < 1:
@@ -315,7 +315,7 @@ def _positive(field: str, value: int | None) -> int:
 
 
 def _interrupted(error: HoldfastError, how: str, count: int) -> HoldfastError:
-    """What was done stays done: that belongs to the error."""
+    """Add to an error how many records were done before it, because those stay done."""
     if not count:
         return error
     return type(error)(

@@ -20,7 +20,7 @@ from holdfast.client.consuming.iterators import fails_after_cancellation
 
 
 class DeadLetterCalls(Calls):
-    """The part of ``Client`` that is about dead letters."""
+    """Gives ``Client`` the calls about dead letters."""
 
     @fails_after_cancellation
     async def dead_letters(

@@ -42,7 +42,7 @@ _PAGE = 1_000
 
 
 class GroupCalls(Calls):
-    """The part of ``Client`` that is about groups."""
+    """Gives ``Client`` the calls about groups."""
 
     async def create_group(
         self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None

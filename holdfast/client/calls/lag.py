@@ -1,4 +1,4 @@
-"""How far groups are behind, as users see it."""
+"""Reads how far groups are behind."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ class PartitionLag:
 async def read_lags(
     connection: Connection, group: str, *, linearizable: bool, timeout: Duration | None
 ) -> AsyncIterator[PartitionLag]:
-    """All lags, or those of one group, page by page; ``timeout`` in seconds is each page's.
+    """Yield the lags of one group or of all groups. ``timeout`` applies to each page.
 
     Raises:
-        UnknownGroupError: there is none of this name.
+        UnknownGroupError: no group has this name.
     """
     request = groups_pb2.GetLagRequest(group=group, linearizable=linearizable)
     while True:

@@ -31,7 +31,7 @@ class Quota:
 
 
 class QuotaCalls(Calls):
-    """The part of ``Client`` that says how much each identity may publish. An administrator may call it."""
+    """Gives ``Client`` the calls that limit what an identity may publish. An administrator may call them."""
 
     async def set_quota(
         self,

@@ -46,7 +46,7 @@ _T = TypeVar("_T")
 
 
 class ReadingCalls(Calls):
-    """The part of ``Client`` that reads."""
+    """Gives ``Client`` the calls that read records."""
 
     _subscriptions: set[Subscription | Membership]
 
@@ -166,7 +166,7 @@ class ReadingCalls(Calls):
         on_missed: Callable[[int], object] | None = None,
         join: bool = False,
     ) -> AsyncGenerator[Batch, None]:
-        """Like ``replay``, batch by batch and column by column: several times faster.
+        """Read like ``replay``, but in batches of columns, which is several times faster.
 
         ``on_caught_up`` is called once everything that was in the log at the
         time of the call has been read; a following replay then waits for more.

@@ -42,7 +42,7 @@ _SET_ATTEMPTS = 5
 
 
 class SchemaCalls(Calls):
-    """The part of ``Client`` that says which values a topic takes."""
+    """Gives ``Client`` the calls that say which values a topic accepts."""
 
     async def set_schema(
         self,

@@ -44,7 +44,7 @@ _RESET_IF_ABSENT = [
 
 
 class TopicCalls(Calls):
-    """The part of ``Client`` that is about topics and the cluster."""
+    """Gives ``Client`` the calls about topics and the cluster's status."""
 
     def _forget(self, topic: str) -> None:
         raise NotImplementedError

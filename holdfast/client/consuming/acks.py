@@ -1,4 +1,4 @@
-"""What a consumer was given and what it acknowledged, per partition. No I/O."""
+"""Tracks which records of a partition a consumer has received and acknowledged. It does no I/O."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from holdfast.client.consuming.ranges import RangeSet
 
 
 class PartitionAcks:
-    """One partition of a subscription.
+    """Tracks one partition of a subscription.
 
     ``acked`` outlives a broken connection: the broker delivers again what it
     has not committed, and what the application has acknowledged already must
@@ -26,7 +26,7 @@ class PartitionAcks:
         self.pending = RangeSet()
 
     def restart(self, start: int) -> None:
-        """A new connection starts delivery anew from ``start``."""
+        """Note that a new connection delivers from ``start``."""
         self.committed = start
         self.delivered.clear()
         self.pending.clear()
@@ -52,13 +52,13 @@ class PartitionAcks:
         return False  # of an earlier connection: sent when it is delivered again
 
     def commit(self, offset: int) -> None:
-        """The broker says that everything below ``offset`` is durable."""
+        """Note that the broker has made all acknowledgements below ``offset`` durable."""
         self.committed = max(self.committed, offset)
         self.acked.drop_below(self.committed)
         self.delivered.drop_below(self.committed)
 
     def goal(self) -> int:
-        """The durable offset that the acknowledgements so far lead to.
+        """Return the offset that the broker will commit for the acknowledgements so far.
 
         Offsets that were never delivered (retention removed them) hold nothing up.
         """

@@ -56,7 +56,7 @@ class RangeSet:
             firsts[0] = offset
 
     def overlap(self, first: int, last: int) -> list[tuple[int, int]]:
-        """The parts of ``first`` to ``last`` that are in the set."""
+        """Return the parts of the range from ``first`` to ``last`` that are in the set."""
         found = []
         for at in range(bisect_right(self._lasts, first - 1), len(self._firsts)):
             if self._firsts[at] > last:

@@ -18,7 +18,7 @@ from holdfast.v1 import bus_pb2
 
 
 class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
-    """One replay: what was asked for, and how far it has come."""
+    """Holds the request of one replay, and the replay's progress."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         return self._next.get(partition, 0) > offset
 
     def _resumed(self) -> bus_pb2.ReplayRequest:
-        """The request, from where the replay has come to."""
+        """Return a request that continues the replay at its present offsets."""
         request = bus_pb2.ReplayRequest()
         request.CopyFrom(self._request)
         going = self._next if self._follow else {p: o for p, o in self._next.items() if o < self._stops[p]}
@@ -99,7 +99,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
             request.reached.add(topic_id=self._topic_id, partition=partition, next_offset=reached)
 
     def _begin(self, response: ReplayMessage, address: str) -> None:
-        """The first message says where each partition stood at the time of the call."""
+        """Take from the first message where each partition stood at the time of the call."""
         ends = {progress.partition: progress.log_end_offset for progress in response.rest.progress}
         self._topic_id = next((progress.topic_id for progress in response.rest.progress), 0)
         self._stops = dict(ends)
@@ -134,7 +134,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
                 self._stops[partition] = min(stop, end.offsets.offsets[partition])
 
     def _batch(self, stored: Stored) -> Batch | None:
-        """What of a stored batch was asked for and not yet read."""
+        """Return the part of a stored batch that was requested and is still unread, or None."""
         facts = stored.facts
         partition = facts.partition
         first, last = facts.first_offset, facts.last_offset
@@ -148,7 +148,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         return batch
 
     def _lags(self, error: HoldfastError) -> bool:
-        """Whether a replica merely has not got yet what another one has served."""
+        """Tell whether an error only means that this replica is behind the one that served the replay."""
         if not isinstance(error, OffsetOutOfRangeError) or not self._next or self._request.linearizable:
             return False
         end = error.metadata.get("end_offset", "")

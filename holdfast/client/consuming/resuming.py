@@ -51,7 +51,7 @@ _Request = TypeVar("_Request", bus_pb2.ReplayRequest, bus_pb2.ReplayMergedReques
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """Everything that was in the log at the time of the call has been read."""
+    """Signals that everything that was in the log at the time of the call has been read."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Who may do what, as users see it."""
+"""Defines the grants and tokens that the client's calls return."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class TokenInfo:
 
 
 def to_action(action: str) -> access_pb2.Action:
-    """What the wire has for an action.
+    """Convert an action to its form on the wire.
 
     Raises:
         InvalidArgumentError: there is no such action.
@@ -65,12 +65,12 @@ def to_action(action: str) -> access_pb2.Action:
 
 
 def to_grant(grant: access_pb2.Grant) -> Grant:
-    """A grant as users see it."""
+    """Convert a broker's message to a grant."""
     # A newer broker may know more actions.
     return Grant(grant.identity, _NAMES.get(grant.action, str(grant.action)), grant.pattern)
 
 
 def to_token_info(token: access_pb2.Token) -> TokenInfo:
-    """A listed token as users see it."""
+    """Convert a broker's message to the description of a token."""
     expires_at = moment(token.expires_at_us) if token.expires_at_us else None
     return TokenInfo(token.id, token.identity, moment(token.created_at_us), expires_at, token.note)

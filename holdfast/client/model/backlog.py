@@ -1,4 +1,4 @@
-"""How far groups may fall behind in a topic, and how far they are, as users of the client see it."""
+"""Describes how far groups may fall behind in a topic, and how far they are behind."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _STATES: dict[int, BacklogState] = {
 
 @dataclass(frozen=True, slots=True, init=False)
 class BacklogLimit:
-    """How far a group may fall behind in a topic before producers are slowed down, then refused.
+    """Says how far a group may fall behind in a topic before producers are slowed down, and then refused.
 
     Attributes:
         group: the group, which need not exist yet. After a minute without members it slows no producer.
@@ -45,7 +45,7 @@ class BacklogLimit:
 
 @dataclass(frozen=True, slots=True)
 class GroupBacklog:
-    """How much of a ``BacklogLimit`` is used.
+    """Says how much of a ``BacklogLimit`` a group has used.
 
     Attributes:
         state: ``"limits"``, or why the limit does not apply: ``"no group"``, ``"not read"`` or ``"no

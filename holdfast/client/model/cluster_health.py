@@ -59,7 +59,7 @@ class ClusterHealth:
 
 @dataclass(slots=True)
 class Node:
-    """One broker; ``status`` is None when it could not be asked, and ``problem`` says why."""
+    """Describes one broker. If it did not answer, ``status`` is None and ``problem`` says why."""
 
     node_id: str
     address: str
@@ -107,7 +107,7 @@ class Node:
 
 @dataclass(slots=True)
 class StatusView:
-    """All brokers, by node id.
+    """Holds the status of all brokers, ordered by node id.
 
     Attributes:
         strangers: brokers that lead a cluster of another history than the leader's.
@@ -130,13 +130,13 @@ class StatusView:
 
     @property
     def leader(self) -> cluster_pb2.ClusterStatus | None:
-        """What the leader says; None when there is none, or it does not answer."""
+        """Return the leader's status, or None if there is no leader or it does not answer."""
         leader_id = self.leader_id
         return next((node.status for node in self.nodes if node.node_id == leader_id), None)
 
     @property
     def level(self) -> cluster_pb2.ClusterStatus | None:
-        """What is known of the feature level: by the leader, or by a newer broker if that is an older one."""
+        """Return the status that knows most about the feature level: the leader's, or a newer broker's."""
         known = [node.status for node in self.nodes if node.status is not None and node.status.leader_id]
         return max(known, key=lambda s: (s.highest_level, s.node_id == self.leader_id), default=None)
 

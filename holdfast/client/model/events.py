@@ -1,4 +1,4 @@
-"""What a subscription tells beside records; handed to ``on_event``."""
+"""Defines the events that a subscription passes to ``on_event``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``Client.diagnose_group`` says: whether more workers would help a group that is behind."""
+"""Defines the result of ``Client.diagnose_group``, which says whether more workers would help a group."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ class GroupDiagnosis:
 
     @property
     def more_workers_help(self) -> bool:
-        """Whether the group would catch up sooner with more workers."""
+        """Tell whether the group would catch up sooner with more workers."""
         return self.bottleneck in ("workers", "no members")
 
     def in_words(self, definition: GroupDefinition | None = None) -> str:

@@ -233,13 +233,13 @@ class GroupInfo:
 
 @dataclass(frozen=True, slots=True)
 class RetryingRecord:
-    """A record that failed and waits for another attempt, or is parked.
+    """Describes a record that has failed, and that waits for another attempt or is parked.
 
     Attributes:
         attempts: the attempts so far.
         losses: how often the record was suspected or charged because its member died.
         due_at: the earliest time of the next delivery, or None if the record is parked until it is restored.
-        errors: the last five, with their times.
+        errors: the last five errors, with their times.
         traceback: where a handler raised the last error, and its text. It is empty if that is not known.
     """
 

@@ -1,4 +1,4 @@
-"""How well a client gets on with its brokers, as it tells its program."""
+"""Describes the health of a client's connection to its brokers."""
 
 from __future__ import annotations
 

@@ -58,10 +58,10 @@ def to_position(place: Place, field: str, now_us: int | None = None) -> bus_pb2.
 
 
 def to_basis(basis: TimeBasis) -> bus_pb2.TimeBasis:
-    """The wire form of a time basis.
+    """Convert a time basis to its form on the wire.
 
     Raises:
-        InvalidArgumentError: it is none.
+        InvalidArgumentError: the basis is neither "record" nor "append".
     """
     found = _BASES.get(basis)
     if found is None:
@@ -72,10 +72,10 @@ def to_basis(basis: TimeBasis) -> bus_pb2.TimeBasis:
 
 
 def to_partitions(partitions: Collection[int]) -> list[int]:
-    """The wire form of a choice of partitions.
+    """Return the partition numbers sorted, and without repeats.
 
     Raises:
-        InvalidArgumentError: one is no number of a partition.
+        InvalidArgumentError: a value is not a valid partition number.
     """
     for number in partitions:
         if isinstance(number, bool) or not isinstance(number, int) or not 0 <= number < 1 << 32:

@@ -1,4 +1,4 @@
-"""How often records are tried, and how long they rest in between."""
+"""Describes how often a failed record is tried, and how long it waits between attempts."""
 
 from __future__ import annotations
 

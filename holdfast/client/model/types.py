@@ -1,4 +1,4 @@
-"""What callers get: acknowledgements, records, batches, topics, the cluster's state."""
+"""Defines what calls return: acknowledgements, records, batches, topics, and the cluster's state."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class BatchAck:
 
 @dataclass(frozen=True, slots=True)
 class PublishSummary:
-    """What ``publish_many`` wrote: ``count`` records, in these batches."""
+    """Says what ``publish_many`` has written: ``count`` records, in the batches of ``acks``."""
 
     topic: str
     count: int
@@ -68,13 +68,13 @@ class PublishSummary:
 
 
 class Acknowledger(Protocol):
-    """Where a consumed record came from."""
+    """Acknowledges the records that it has delivered."""
 
     def ack(self, record: Record) -> Awaitable[None]: ...
 
 
 class Settler(Acknowledger, Protocol):
-    """A member of a defined group: it can say more of a record than that it was handled."""
+    """Also nacks, parks, rejects and releases records, as a member of a defined group can."""
 
     def nack(self, record: Record, delay: Duration | None, error: str) -> Awaitable[None]: ...
 
@@ -121,7 +121,7 @@ class Record(NamedTuple, Generic[Payload_co]):
 
     @property
     def append_time(self) -> datetime:
-        """When the leader appended the record, in UTC."""
+        """Return the time at which the leader appended the record, in UTC."""
         return from_us(self.append_time_us)
 
     @property
@@ -180,7 +180,7 @@ class Record(NamedTuple, Generic[Payload_co]):
         return None if value is None else value.decode(errors="replace")
 
     def trace_context(self) -> Context | None:
-        """The OpenTelemetry context of the span that published the record, if any.
+        """Return the OpenTelemetry context of the span that published the record, or None.
 
         Hand it to ``tracer.start_as_current_span(..., context=...)``, or link to it.
         """
@@ -265,7 +265,7 @@ make_record = partial(tuple.__new__, Record)
 
 
 class Batch:
-    """Some records of one partition, column by column; do not change the lists.
+    """Holds some records of one partition as columns. Do not change the lists.
 
     Attributes:
         topic: the topic's name.
@@ -315,7 +315,7 @@ class Batch:
 
     @property
     def first_offset(self) -> int:
-        """Offset of the first of these records."""
+        """Return the offset of the first record."""
         return self.offsets[0]
 
     @property
@@ -336,7 +336,7 @@ class Batch:
 
     @property
     def keys(self) -> list[bytes | None]:
-        """One per record; None where there is no key."""
+        """Return the key of each record, with None for a record without a key."""
         if not self._columns.has_keys:
             return [None] * len(self._pick)
         return [key or None for key in self._picked(self._columns.keys)]
@@ -354,13 +354,13 @@ class Batch:
 
     @property
     def headers(self) -> list[Headers]:
-        """One sequence of (name, value) pairs per record; empty for most."""
+        """Return the (name, value) pairs of each record. Most records have none."""
         if not self._columns.has_headers:
             return [()] * len(self._pick)
         return self._picked(self._columns.headers)
 
     def records(self, subscription: Acknowledger | None = None) -> Iterator[Record]:
-        """The records one by one, made as they are asked for."""
+        """Yield the records one by one. Each is made only when it is asked for."""
         keys = self.keys if self._columns.has_keys else repeat(None)
         headers = self.headers if self._columns.has_headers else repeat(())
         times = self._append_times
@@ -479,7 +479,7 @@ class TopicInfo:
 
 @dataclass(frozen=True, slots=True)
 class MemberInfo:
-    """A broker of the cluster; ``match_index`` and ``lag_entries`` are known to the leader only."""
+    """Describes a broker of the cluster. Only the leader knows ``match_index`` and ``lag_entries``."""
 
     node_id: str
     client_address: str

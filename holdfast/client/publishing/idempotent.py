@@ -59,7 +59,7 @@ logger = logging.getLogger("holdfast.client.idempotent")
 
 @dataclass(eq=False, slots=True)
 class _Item:
-    """A record that was handed in; ``deadline`` in seconds of the loop's clock."""
+    """Holds a record that waits to be sent. ``deadline`` is in seconds of the loop's clock."""
 
     record: records_pb2.Record
     idempotency_key: bytes
@@ -94,7 +94,7 @@ class _Queue:
 
 
 class KeyedProducer:
-    """The half of publishing that goes by idempotency keys."""
+    """Publishes the records that have idempotency keys."""
 
     def __init__(self, connection: Connection, options: ClientOptions, lanes: Lanes) -> None:
         self._connection = connection
@@ -300,7 +300,7 @@ class KeyedProducer:
         await asyncio.sleep(max(min(pause, left), _SHORTEST_SLEEP))
 
     def _take(self, queue: _Queue) -> list[_Item]:
-        """What leaves next; its deadlines are not over."""
+        """Take the records for the next request, and fail those whose deadline has passed."""
         items = queue.under_way
         waiting, now, size = queue.waiting, self._loop.time(), 0
         while waiting and len(items) < MAX_RECORDS:

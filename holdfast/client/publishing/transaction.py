@@ -62,13 +62,13 @@ _REFUSED = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredErr
 
 
 class Consumer(Protocol):
-    """Where consumed records come from."""
+    """Delivers the records that a transaction consumes."""
 
     @property
     def group(self) -> str: ...
 
     def consumed(self, records: Iterable[Record]) -> None:
-        """A transaction has settled these records."""
+        """Note that a transaction has settled these records."""
         ...
 
     def is_outdated(self, record: Record) -> bool:
@@ -77,7 +77,7 @@ class Consumer(Protocol):
 
 
 class Leaseholder(Consumer, Protocol):
-    """A member whose records are leased to it: a transaction names the lease."""
+    """Stands for a member that leases its records, so that a transaction names the leases."""
 
     @property
     def session(self) -> str:
@@ -98,16 +98,16 @@ _Lease = tuple[Leaseholder, Record, tuple[str, tuple[int, int] | None]]
 
 
 class Placeholder(Consumer, Protocol):
-    """A member whose records have no leases: a transaction names their places."""
+    """Stands for a member without leases, so that a transaction names the places of its records."""
 
     def fence(self, topic: str, partition: int) -> int:
-        """Since when this member owns the partition; 0: not known."""
+        """Return the fence at which this member became the partition's owner, or 0 if it is unknown."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class TransactionResult:
-    """What a transaction did.
+    """Says what a transaction did.
 
     Attributes:
         acks: the positions of the records, in the order of the calls of ``publish``.
@@ -121,7 +121,7 @@ class TransactionResult:
 
 
 class Transaction:
-    """One transaction. Made by ``Client.transaction``; use it with ``async with``.
+    """Publishes and settles records atomically. Get one with ``async with Client.transaction()``.
 
     Nothing is sent before the end of the block, and nothing happens when it
     ends with an exception.
@@ -442,11 +442,11 @@ class Transaction:
                 raise self._connection.history.error("a transaction cannot consume records from before")
 
     def _sessions(self) -> list[str]:
-        """Of each member that consumes by lease."""
+        """Return the session of each member that consumes by lease."""
         return [source.session for source, _ in self._consumed.values() if _has_leases(source)]
 
     def _leases(self) -> list[_Lease]:
-        """Of each record that is leased to a member: to which, and how."""
+        """Return each leased record with its member, the member's session and the lease."""
         return [
             (source, record, (source.session, source.lease(record)))
             for source, records in self._consumed.values()

@@ -1,4 +1,4 @@
-"""Which records of a request belong to traces that are sampled: the broker's spans go there."""
+"""Marks the records of a request that belong to sampled traces, so that the broker adds its spans."""
 
 from __future__ import annotations
 

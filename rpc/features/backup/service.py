@@ -66,7 +66,7 @@ class BackupService(Service):
     async def backup(
         self, request: cluster_pb2.BackupRequest, context: Context
     ) -> AsyncIterator[cluster_pb2.BackupPart]:
-        """The parts in their order; everything acknowledged before the call is among them.
+        """Stream the parts of a backup in order. They hold everything acknowledged before the call.
 
         Raises:
             FailedPreconditionError: what was copied before is not of this log.
@@ -151,10 +151,10 @@ class BackupService(Service):
         )
 
     async def _next(self, state: _State) -> cluster_pb2.BackupPart | None:
-        """The next part of the state, at the pace of a backup.
+        """Read the next part of the state, no faster than a backup may.
 
         Raises:
-            UnavailableError: it met damage, which has been repaired since.
+            UnavailableError: the read met a damaged row, which has been repaired since.
             StorageError: damage that no other replica could repair.
         """
         began = self._clock.monotonic()
@@ -169,7 +169,7 @@ class BackupService(Service):
         return part
 
     async def _read(self, read: Callable[[Reader], _T]) -> _T:
-        """``read`` in a worker thread; damaged rows it meets are fetched from another node."""
+        """Run ``read`` in a worker thread, and fetch the damaged rows that it meets from another broker."""
 
         def run() -> _T:
             with self._store.read() as reader:
@@ -215,7 +215,7 @@ class _Rests:
 
 
 class _Piece:
-    """The next entries of the log behind ``after``, as one short read sees them."""
+    """Holds the log entries that follow ``after``, as one short read sees them."""
 
     def __init__(self, r: Reader, after: int) -> None:
         meta = journal.read_meta(r)
@@ -238,7 +238,7 @@ class _Piece:
 
 
 class _State:
-    """All that one read transaction sees: the end of the log, digests, and tables if they are wanted.
+    """Reads the end of the log, the digests and, if wanted, the tables, all in one read transaction.
 
     Worker threads read from it, and the event loop may end it at any moment.
     """
@@ -267,7 +267,7 @@ class _State:
         self.objects: list[ObjectRow] = []
 
     def next(self) -> cluster_pb2.BackupPart | None:
-        """The next part; None after the last one.
+        """Return the next part, or None after the last one.
 
         Raises:
             UnavailableError: it has been closed, because nobody read what was sent.
@@ -342,7 +342,7 @@ class _State:
 
 
 def _time_us(value: bytes) -> int:
-    """The stamp of a stored entry; 0 for one without operations."""
+    """Return the time stamp of a stored entry, or 0 if the entry has no operations."""
     if value[journal.ROW_HEADER - 1] != journal.EntryKind.COMMAND:
         return 0
     try:

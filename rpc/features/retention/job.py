@@ -60,7 +60,7 @@ class Retention(Job):
         return math.inf
 
     async def clean(self) -> int:
-        """One look at everything; how many operations were proposed.
+        """Clean all topics once, and return the number of operations that were proposed.
 
         Raises:
             HoldfastError: a proposal failed.

@@ -1,4 +1,4 @@
-"""The Access service: grants and tokens. Any node takes any call; changes go through the log."""
+"""Serves the calls about grants and tokens. Any broker takes any call, and changes go through the log."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class AccessService(Service):
     async def list_grants(
         self, request: access_pb2.ListGrantsRequest, timeout: float
     ) -> access_pb2.ListGrantsResponse:
-        """All grants, or those of one identity; everybody may see its own."""
+        """Return all grants, or those of one identity. Every caller may see its own."""
         await self._demand_own(request.identity)
         await self._node.catch_up(timeout)
         with self._store.read() as reader:
@@ -130,7 +130,7 @@ class AccessService(Service):
     async def list_tokens(
         self, request: access_pb2.ListTokensRequest, timeout: float
     ) -> access_pb2.ListTokensResponse:
-        """All tokens, or those of one identity; everybody may see its own."""
+        """Return all tokens, or those of one identity. Every caller may see its own."""
         await self._demand_own(request.identity)
         await self._node.catch_up(timeout)
         with self._store.read() as reader:

@@ -1,4 +1,4 @@
-"""The Quotas service. Any node takes any call; changes go through the log."""
+"""Serves the calls about quotas. Any broker takes any call, and changes go through the log."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class QuotaService(Service):
     async def list(
         self, request: quotas_pb2.ListQuotasRequest, timeout: float
     ) -> quotas_pb2.ListQuotasResponse:
-        """All quotas."""
+        """Return all quotas."""
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
             return quotas_pb2.ListQuotasResponse(quotas=read_quotas(reader))

@@ -34,7 +34,7 @@ class BatchDecoder:
 
 
 class Added(NamedTuple):
-    """What ``add_records`` did."""
+    """Says what ``add_records`` has added."""
 
     records: int
     bytes: int  # about what they take in the message

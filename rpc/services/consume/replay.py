@@ -67,7 +67,7 @@ _FOLLOW_PAUSE_S = 0.002
 
 @dataclass(slots=True)
 class _Cursor:
-    """Where one partition stands."""
+    """Holds a replay's position in one partition."""
 
     ref: PartitionRef
     offset: int
@@ -314,7 +314,7 @@ class ReplayService(Service):
 
 
 class _Reading:
-    """One replay's cursors; reads a message's worth per call, awaits nothing."""
+    """Holds the cursors of one replay, and reads one message at a time without awaiting anything."""
 
     def __init__(
         self,
@@ -355,7 +355,7 @@ class _Reading:
 
     @property
     def ended(self) -> bool:
-        """Everything asked for has been sent; asked when there is nothing to send now."""
+        """Tell whether the replay is complete. Call this only when there is nothing to send now."""
         return self.cold is None and (not self._follow or all(cursor.done for cursor in self._cursors))
 
     def start(self, reader: Reader) -> None:
@@ -369,7 +369,7 @@ class _Reading:
         self._by_key = {cursor.key: cursor for cursor in self._cursors}
 
     def touch(self, keys: Iterable[tuple[int, int]]) -> None:
-        """These partitions may have changed."""
+        """Note that these partitions may have changed."""
         for key in keys:
             cursor = self._by_key[key]
             cursor.pending = not cursor.done
@@ -380,7 +380,7 @@ class _Reading:
         self.touch(self.keys)
 
     def read(self, reader: Reader, egress: EgressStream) -> bytes | None:
-        """The next message; None when there is nothing to say until a partition changes."""
+        """Return the next message, or None if there is nothing to send until a partition changes."""
         # A deleted topic's partitions go step by step, its definition at once.
         if topics.read(reader, self.topic.id) is None:
             raise topic_deleted(self._refs[0])

@@ -1,4 +1,4 @@
-"""A follower's part in Subscribe: the stream is piped to the leader, bytes untouched."""
+"""Pipes a Subscribe stream from a follower to the leader, without changing its bytes."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class LeaderPipe:
             self._channel.end(call)
 
     def leader_is(self, address: str | None) -> None:
-        """Another leader is known: end the calls that go to the old one."""
+        """Note a new leader, and end the calls that go to the old one."""
         self._channel.leader_is(address)
 
     async def close(self) -> None:

@@ -39,13 +39,13 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
 CALL_SECONDS = 5.0
-#: One step is tried for so long; its answer is known for longer (redrive.KEEP_MS).
+#: One step is retried for this long. The brokers remember its answer for longer (redrive.KEEP_MS).
 _STEP_SECONDS = 30.0
-#: Pauses between two tries: the first, and the longest of those that double from it.
+#: The pause between two tries doubles from the first value up to the second.
 _PAUSES = (0.02, 1.0)
 _MAX_OFFSETS = 10_000
 
-#: An operation that takes these off the list, and its batches.
+#: Builds the operation that takes some letters off the list, and returns it with its batches.
 Build = Callable[[Sequence[Found]], tuple[log_pb2.Op, list[bytes]]]
 #: Checks letters against the present schemas, and returns those that pass.
 Recheck = Callable[[Sequence[Found]], Awaitable[list[Found]]]
@@ -138,7 +138,7 @@ class Scan:
                 if page.next_offset <= at:
                     break
                 at = page.next_offset
-                await asyncio.sleep(0)  # a long list is read in many turns of the loop
+                await asyncio.sleep(0)  # A long list must not block the event loop.
 
     async def _select(self, page: Sequence[Found]) -> list[Found]:
         found = [each for each in page if self._access.covers(each.letter) and self._filter.fits_place(each)]

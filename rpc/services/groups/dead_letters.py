@@ -30,19 +30,19 @@ from holdfast.rpc.services.groups.redrive_steps import RedriveSteps
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, records_pb2
 
-#: Records a second that are redriven when the caller does not say, and at most.
+#: The default and the maximum rate of a redrive, in records a second.
 DEFAULT_RATE = 1_000
 MAX_RATE = 100_000
 
-#: Records of one step, and bytes of a step and of a page of the list; one record may be larger.
+#: These limit the records of a step, and the bytes of a step or a page. A single record may be larger.
 _REDRIVE_STEP = 100
 _DISCARD_STEP = 1_000
 _STEP_BYTES = 1 << 20
 _PAGE_RECORDS = 500
 _PAGE_BYTES = 256 << 10
-#: What a dry run shows.
+#: A dry run shows this many dead letters.
 _SAMPLE = 10
-#: Calls under way on one node.
+#: One broker runs at most this many calls at a time.
 _MAX_CALLS = 64
 
 
@@ -112,7 +112,7 @@ class DeadLetterService(Service):
             steps = Steps(self._store, self._bridge, topic, plan.build, self._time, self._auditor, event)
             progress = plan.progress
             left = request.limit or (1 << 64)
-            # Slow ones go record by record rather than a hundred every minute.
+            # A slow redrive takes small steps, so that its records do not come in bursts.
             size = max(1, min(_REDRIVE_STEP, rate // 10))
             spacing = Rate()
             async with aclosing(scan.pages(_REDRIVE_STEP, _STEP_BYTES, size)) as pages:
@@ -203,7 +203,7 @@ class DeadLetterService(Service):
         reveals: bool,
     ) -> tuple[TopicRow, Scan, LetterAccess]:
         check_name(name, what="topic", field="topic")
-        # Everything acknowledged so far is to be listed, whichever node is asked.
+        # The list must hold everything that was acknowledged so far, whichever broker is asked.
         await self._bridge.barrier(CALL_SECONDS)
         access = LetterAccess(self._policy, self._store, name)
         await access.demand(action, wanted.group)

@@ -1,4 +1,4 @@
-"""The Groups service's DiagnoseGroup: what holds a group up."""
+"""Serves DiagnoseGroup, which says what holds a group up."""
 
 from __future__ import annotations
 

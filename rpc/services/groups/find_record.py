@@ -1,4 +1,4 @@
-"""The Groups service's FindRecord: what became of one record in each group that reads its topic."""
+"""Serves FindRecord, which says what became of one record in each group that reads its topic."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from holdfast.storage.retries import State
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2
 
-#: Groups looked at in one step; then others run.
+#: After this many groups, the search lets other tasks run.
 _STEP = 100
 _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
 
@@ -138,7 +138,7 @@ class FindRecordService(Service):
             )
         if found.settled and not each.member:
             each.stage = groups_pb2.RECORD_STAGE_DONE
-            # Clients of release 0.4 take a caveat that they do not know for none.
+            # Clients of release 0.4 treat an unknown caveat as no caveat.
             known = (caveat for caveat in found.caveats if caveat <= groups_pb2.RECORD_CAVEAT_FILTERED)
             each.caveat = next(known, groups_pb2.RECORD_CAVEAT_UNSPECIFIED)
             if found.caveats and found.caveats[0] != each.caveat:

@@ -1,4 +1,4 @@
-"""The Groups service's GetLag: how far groups are behind, exactly, as of what this node has applied."""
+"""Serves GetLag, which says exactly how far groups are behind, as of what this broker has applied."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from holdfast.rpc.services.groups.service import page_limit
 from holdfast.storage import groups, journal
 from holdfast.v1 import groups_pb2
 
-#: Partitions in one answer (21 us each), and rows it looks at: both are of one snapshot, read without a
-#: pause (10 ms).
+#: These limit the partitions (21 us each) and the rows that one answer reads, because it reads them from one
+#: snapshot without a pause (10 ms).
 MAX_PARTITIONS = 500
 MAX_ROWS = 5_000
 
-#: Group names asked for at a time.
+#: This many group names are read at a time.
 _NAMES = 100
 
 
@@ -31,17 +31,17 @@ class GroupLagService(Service):
     # Without a group's name, the answer holds the groups that the caller may see.
     @call("Groups/GetLag", lambda request: [Need(None, "group", request.group)] if request.group else [])
     async def get_lag(self, request: groups_pb2.GetLagRequest, timeout: float) -> groups_pb2.GetLagResponse:
-        """A page of lags by group and partition, without waiting for another node unless asked to.
+        """Return a page of lags by group and partition. Only ``linearizable`` waits for the leader.
 
-        Groups of the brokers' own are not shown. Each page is as of its own index.
+        The brokers' internal groups are not shown. Each page is as of its own index.
 
         Args:
             timeout: in seconds.
 
         Raises:
-            UnknownGroupError: there is none of this name.
-            InvalidArgumentError: ``after`` or ``limit`` cannot be.
-            NoLeaderError, DeadlineExceededError: with ``linearizable``, it cannot be known now.
+            UnknownGroupError: no group has this name.
+            InvalidArgumentError: ``after`` or ``limit`` is invalid.
+            NoLeaderError, DeadlineExceededError: with ``linearizable``, no leader has answered.
             DamagedRowError: a row that is needed is damaged, and no other node has it.
         """
         if request.group:
@@ -93,7 +93,7 @@ class GroupLagService(Service):
 
 
 class _Cursor:
-    """Where a page ended: behind a group, or behind one of its partitions."""
+    """Marks where a page ended: after a group, or after one of its partitions."""
 
     __slots__ = ("group", "key")
 
@@ -123,7 +123,7 @@ class _Cursor:
 
 
 class _Page:
-    """An answer as it grows."""
+    """Collects one page of lags."""
 
     def __init__(self) -> None:
         self.answer = groups_pb2.GetLagResponse()

@@ -106,7 +106,7 @@ class RecordTrail:
         elif not search.done:
             each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
         elif self._record is None:
-            each.caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED  # and so may its copy be
+            each.caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED  # Its copy may be removed too.
 
     async def _step(self, search: Search) -> bool:
         """Make one step of a search, and let others run; False: the time is over."""

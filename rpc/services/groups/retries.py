@@ -1,4 +1,4 @@
-"""The Groups service's calls about records that wait for another attempt or are parked."""
+"""Serves the calls about records that wait for another attempt or are parked."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ class GroupRetriesService(Service):
     async def list_retries(
         self, request: groups_pb2.ListRetriesRequest, timeout: float
     ) -> groups_pb2.ListRetriesResponse:
-        """A page of records by their places, of everything acknowledged before the call.
+        """Return a page of waiting records, ordered by place. The read is linearizable.
 
         Raises:
-            UnknownGroupError: there is none of this name.
-            UnknownTopicError: the topic of ``after`` is gone; begin anew.
-            NoLeaderError, DeadlineExceededError: it cannot be known now.
+            UnknownGroupError: no group has this name.
+            UnknownTopicError: the topic of ``after`` was deleted, so the listing must begin again.
+            NoLeaderError, DeadlineExceededError: no leader has answered.
         """
         check_name(request.group, what="group", field="group")
         limit = page_limit(request.limit)

@@ -1,9 +1,8 @@
-"""The Groups service: definitions and positions of consumer groups.
+"""Serves the calls about the definitions and positions of consumer groups.
 
-Any node takes any call. Writes go through the log, in bounded steps where there is
-much to do; whoever coordinates the group hears of them when they are applied. Reads
-first make sure of what was acknowledged, and fall back to what this node knows when
-no leader answers. Groups of the brokers' own are not shown and cannot be named.
+Any broker takes any call. Writes go through the log, large ones in bounded steps, and the group's coordinator
+learns of them when they are applied. Reads first catch up with the leader, and use this broker's own state if
+no leader answers. The brokers' internal groups are not shown and cannot be named.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
-#: Groups, or records, in one answer.
+#: One answer holds at most this many groups or records.
 MAX_PAGE = 1_000
 
 
@@ -108,10 +107,10 @@ class GroupsService(Service):
 
     @call("Groups/GetGroup", on_group(None, "name"))
     async def get_group(self, request: groups_pb2.GetGroupRequest, timeout: float) -> groups_pb2.Group:
-        """A group with its members and partitions; linearizable when a leader answers.
+        """Return a group with its members and partitions. The read is linearizable if a leader answers.
 
         Raises:
-            UnknownGroupError: there is none of this name.
+            UnknownGroupError: no group has this name.
         """
         check_name(request.name, what="group", field="name")
         await self._node.catch_up(timeout)
@@ -122,10 +121,10 @@ class GroupsService(Service):
     async def list_groups(
         self, request: groups_pb2.ListGroupsRequest, timeout: float
     ) -> groups_pb2.ListGroupsResponse:
-        """A page of groups by name; linearizable when a leader answers.
+        """Return a page of groups, ordered by name. The read is linearizable if a leader answers.
 
         Raises:
-            InvalidArgumentError: ``limit`` or ``after`` cannot be.
+            InvalidArgumentError: ``limit`` or ``after`` is invalid.
         """
         limit = page_limit(request.limit)
         if len(request.after) > len(HIDDEN_PREFIX) + MAX_NAME:
@@ -163,7 +162,7 @@ class GroupsService(Service):
         left = self._node.countdown(timeout)
         result, _ = await self._node.submit(op, left(), event)
         while result.more:
-            result, _ = await self._node.submit(op, left(), None)  # the first step has written the record
+            result, _ = await self._node.submit(op, left(), None)  # Only the first step is audited.
         return groups_pb2.DeleteGroupResponse()
 
     # -- positions ----------------------------------------------------------------
@@ -241,7 +240,7 @@ class GroupsService(Service):
     def _positions(
         self, group: str, topic: TopicRow, numbers: Iterable[int], window: Window
     ) -> dict[int, int]:
-        """The offset that is meant in each partition, now."""
+        """Return the offset to which a seek would now move each partition."""
         states = {}
         with self._store.read() as reader:
             if not groups.exists(reader, group):
@@ -255,10 +254,10 @@ class GroupsService(Service):
 
 
 def page_limit(asked: int) -> int:
-    """How many a page may have.
+    """Return the number of items for one page. A request for 0 gets the maximum.
 
     Raises:
-        InvalidArgumentError: more than there may be.
+        InvalidArgumentError: the request asks for more than the maximum.
     """
     if asked > MAX_PAGE:
         raise invalid("limit", f"limit is {asked}; the maximum is {MAX_PAGE}, and 0 means the maximum")
@@ -278,9 +277,9 @@ def _visible(reader: Reader, after: str, limit: int) -> list[str]:
 
 
 def _partitions(request: groups_pb2.SeekGroupRequest, topic: TopicRow) -> list[int]:
-    """The partitions that are meant: with offsets by partition those, and no others.
+    """Return the partitions that a seek moves. With offsets by partition, it moves only the named ones.
 
-    In other calls a partition that is not named stands at its earliest record. Here that would send it back.
+    In other calls, an unnamed partition starts at its earliest record. Here, that would rewind the partition.
     """
     named = sorted(request.to.offsets.offsets) if request.to.HasField("offsets") else []
     numbers = list(request.partitions)

@@ -1,4 +1,4 @@
-"""A publish with idempotency keys: what is new of it is stored, what was stored before is answered. No I/O.
+"""Stores the new records of a publish with idempotency keys, and locates the known ones. It does no I/O.
 
 An operation with a key that is known is refused whole, so that the log never
 holds a batch with holes. What was known is taken out here, and the rest is
@@ -38,7 +38,7 @@ def digest_of(topic_id: int, key: bytes) -> bytes:
 
 
 class Place(NamedTuple):
-    """Where a record is."""
+    """Says where a record is stored, and whether it was stored before."""
 
     partition: int
     offset: int
@@ -46,13 +46,13 @@ class Place(NamedTuple):
 
 
 class Part(NamedTuple):
-    """A batch of the request.
+    """Holds one batch of the request.
 
     Attributes:
         facts: as in the operation, marks included.
         data: a serialised RecordBatch.
         callers: the number in the request of each record.
-        digests: of each record's key.
+        digests: the digest of each record's key.
     """
 
     facts: log_pb2.AppendBatch
@@ -62,13 +62,13 @@ class Part(NamedTuple):
 
 
 class KeyedPublish:
-    """One request on its way: ``op``, then ``repeated`` or ``stored``, until nothing is ``left``.
+    """Tracks one request. Propose ``op`` and call ``repeated`` or ``stored``, until nothing is ``left``.
 
     Args:
-        topic_id, schema_revision: of the topic.
-        batches: of an operation that was checked, and their bytes.
+        topic_id, schema_revision: identify the topic and its schema.
+        batches: the batches of a checked operation, and their bytes.
         callers: per batch, the number in the request of each record.
-        keys: of all records, in the request's order; empty: none.
+        keys: the keys of all records in the request's order, or empty.
     """
 
     def __init__(
@@ -102,7 +102,7 @@ class KeyedPublish:
 
     @property
     def records(self) -> int:
-        """Of the whole request."""
+        """Return the number of records in the whole request."""
         return len(self._places)
 
     @property
@@ -117,11 +117,11 @@ class KeyedPublish:
 
     @property
     def parts(self) -> Sequence[Part]:
-        """What is left, batch by batch."""
+        """Return the batches that are still to be stored."""
         return self._parts
 
     def append(self) -> tuple[log_pb2.AppendOp, list[bytes]]:
-        """What an operation appends that stores what is left, and its batches."""
+        """Return the append that stores the remaining records, and its batches."""
         append = log_pb2.AppendOp(topic_id=self._topic_id, batches=[part.facts for part in self._parts])
         # Without a revision, the log refuses an invalid record whose key has expired since the check.
         digests = (each for part in self._parts for each in part.digests)
@@ -130,12 +130,12 @@ class KeyedPublish:
         return append, [part.data for part in self._parts]
 
     def op(self) -> bytes:
-        """The operation that appends what is left."""
+        """Return the encoded operation that stores the remaining records."""
         append, batches = self.append()
         return encode_op(log_pb2.Op(append=append), batches)
 
     def repeated(self, marked: Iterable[log_pb2.MarkedRecord]) -> None:
-        """The operation was refused, because these of its records are stored."""
+        """Remove the records for which the operation was refused, because they are already stored."""
         found: set[int] = set()
         for mark in marked:
             number = self._parts[mark.batch].callers[mark.index]
@@ -146,7 +146,7 @@ class KeyedPublish:
         self._parts = _without(self._parts, found)
 
     def stored(self, acks: Sequence[bus_pb2.PartitionAck]) -> None:
-        """The operation is in the log."""
+        """Note the places of the remaining records, once their operation is in the log."""
         for part, ack in zip(self._parts, acks, strict=True):
             for index, number in enumerate(part.callers):
                 self._places[number] = Place(ack.partition, ack.base_offset + index, False)
@@ -154,7 +154,7 @@ class KeyedPublish:
         self._parts = []
 
     def response(self) -> bus_pb2.PublishResponse:
-        """The answer, once nothing is left: what was stored now, and the place of each record."""
+        """Return the final response, with the new batches and the place of each record."""
         response = bus_pb2.PublishResponse(acks=self._acks)
         add = response.positions.add
         for number in range(len(self._places)):
@@ -182,7 +182,7 @@ def check_keys(field: str, keys: Sequence[bytes], records: int) -> None:
 
 
 def _without(parts: Sequence[Part], numbers: Collection[int]) -> list[Part]:
-    """The parts without some records; those that lose none stay as they are, byte for byte."""
+    """Return the parts without some records. A part that loses no record keeps its exact bytes."""
     left: list[Part] = []
     for part in parts:
         keep = [index for index, number in enumerate(part.callers) if number not in numbers]
@@ -217,7 +217,7 @@ def keep_records(part: Part, keep: list[int]) -> Part:
 
 
 def _packed(digests: Sequence[bytes]) -> bytes:
-    """As an operation has them; empty when no record has a key."""
+    """Join the digests for an operation. The result is empty if no record has a key."""
     packed = b"".join(digests)
     return packed if any(packed) else b""
 

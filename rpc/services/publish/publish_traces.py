@@ -1,4 +1,4 @@
-"""Where the records of a publish went that belong to sampled traces; only with telemetry on."""
+"""Finds where the records of sampled traces were stored. It runs only with telemetry on."""
 
 from __future__ import annotations
 

@@ -70,10 +70,10 @@ class TransactService(Service):
 
     @call("EventBus/Transact", Free.SERVICE, raw=True)
     async def transact(self, raw: bytes, context: Context) -> bytes:
-        """One serialised TransactRequest to one serialised TransactResponse.
+        """Answer one serialised TransactRequest with one serialised TransactResponse.
 
-        Refused, nothing is done: ALREADY_SETTLED, FENCED, LEASE_EXPIRED and NOT_DELIVERED for records that
-        are somebody else's now, TRANSACTION_TOO_LARGE, and whatever a publish may be refused with. After
+        A refused transaction has no effect. The reasons are those of a publish, TRANSACTION_TOO_LARGE, and
+        ALREADY_SETTLED, FENCED, LEASE_EXPIRED or NOT_DELIVERED for records that the member has lost. After
         OUTCOME_UNKNOWN and DEADLINE_EXCEEDED the same transaction may be tried again for a minute.
         """
         try:
@@ -313,9 +313,9 @@ class TransactService(Service):
     def _done_before(
         self, request: bus_pb2.TransactRequest, rows: Mapping[str, TopicRow]
     ) -> bus_pb2.TransactResponse | None:
-        """The answer when an earlier call has done it; None: none has.
+        """Return the response if an earlier call has committed the transaction, or else None.
 
-        Its records are not the session's any more by then, and its topics may be gone.
+        By then, the session no longer holds its records, and its topics may be gone.
         """
         with self._store.read() as reader:
             known = marks.read_transaction(reader, request.transaction_id, 0)
@@ -400,7 +400,7 @@ def written_topics(request: bus_pb2.TransactRequest) -> list[str]:
 
 
 def _needs(request: bus_pb2.TransactRequest) -> list[Need]:
-    """What the caller has to be allowed; of records consumed by session, it has joined their group."""
+    """Return the permissions that the caller needs. Records consumed by session were checked at the join."""
     needs = [Need("publish", "topic", name) for name in written_topics(request)]
     for item in request.consume:
         needs.append(Need("consume", "group", item.group))

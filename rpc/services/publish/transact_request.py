@@ -1,4 +1,4 @@
-"""A TransactRequest on its way to an operation, and a result on its way to the answer. No I/O."""
+"""Turns a TransactRequest into an operation, and its result into the response. It does no I/O."""
 
 from __future__ import annotations
 
@@ -56,18 +56,21 @@ def check_request(request: bus_pb2.TransactRequest, limits: StateLimits) -> None
 
 
 class Transaction:
-    """One transaction: ``op``, then ``repeated`` or ``stored``, until nothing is ``left``; or ``recalled``.
+    """Tracks one transaction.
+
+    Propose ``op`` and call ``repeated`` or ``stored``, until nothing is ``left``. If an earlier call has
+    committed the transaction, call ``recalled`` instead.
 
     Args:
-        request: one that passed ``check_request``.
-        topics: those it appends to, by name.
+        request: a request that has passed ``check_request``.
+        topics: the topics that it appends to, by name.
         consume: what it settles.
         encoder: checks and encodes records as those of a publish.
-        limits: of the state.
+        limits: the limits of the state machine.
 
     Raises:
         HoldfastError: what a publish of its records would be refused with.
-        TransactionTooLargeError: over a bound.
+        TransactionTooLargeError: the transaction exceeds a limit.
     """
 
     def __init__(
@@ -107,7 +110,7 @@ class Transaction:
 
     @property
     def left(self) -> bool:
-        """There is something to propose."""
+        """Tell whether anything is still to be proposed."""
         return bool(self._consume or self._delays) or bool(self._waiting())
 
     @property
@@ -116,7 +119,7 @@ class Transaction:
         return sum(keyed.repeats for keyed in self.keyed)
 
     def op(self) -> bytes:
-        """The operation that does what is left."""
+        """Return the encoded operation that does the remaining work."""
         op = log_pb2.Op()
         transact = op.transact
         transact.transaction_id = self._id
@@ -153,13 +156,13 @@ class Transaction:
             )
 
     def stored(self, result: log_pb2.TransactResult) -> None:
-        """The operation is in the log."""
+        """Note the result, once the operation is in the log."""
         for keyed, done in zip(self._waiting(), result.appends, strict=True):
             keyed.stored(done.acks)
         self._consume, self._delays, self._outcomes = (), [], result.delays
 
     def answer(self) -> bus_pb2.TransactResponse:
-        """What the caller is told, once nothing is left."""
+        """Return the response, once nothing is left."""
         response = bus_pb2.TransactResponse(delays=self._outcomes)
         name_outcomes(response, self._request)
         for topic, keyed, placed in zip(self._topics, self.keyed, self._placed, strict=True):
@@ -170,10 +173,10 @@ class Transaction:
         return response
 
     def recalled(self, result: log_pb2.TransactResult, find: Find) -> bus_pb2.TransactResponse:
-        """What the caller is told when an earlier call of this transaction has done it.
+        """Return the response for a transaction that an earlier call has committed.
 
-        Records that call found stored already, it left out. Where they are is looked up again; when it
-        is not known any more, the places of that topic's records are left open.
+        That call left out the records that were already stored, so their places are looked up again. If one
+        is no longer known, the response has no places for that topic's records.
         """
         done = {item.topic: item for item in result.appends}
         response = bus_pb2.TransactResponse(repeated_call=True, delays=result.delays)
