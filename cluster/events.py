@@ -12,7 +12,7 @@ from holdfast.cluster.results import Role
 
 @dataclass(frozen=True, slots=True)
 class TurnCompleted:
-    """One engine turn that did something."""
+    """Reports the work of one turn of the engine that was not idle."""
 
     frames: int
     proposals: int
@@ -28,9 +28,9 @@ class TurnCompleted:
 
 @dataclass(frozen=True, slots=True)
 class ProposalTimings:
-    """How long the operations of one log entry took on the leader that appended it.
+    """Reports how long the operations of one log entry took on the leader that appended it.
 
-    One event per entry, not per operation.
+    There is one event for each entry, and not for each operation.
     """
 
     index: int
@@ -68,9 +68,9 @@ class StandbyLeftBehind:
 
 @dataclass(frozen=True, slots=True)
 class JoiningBegan:
-    """The store was empty, or not yet caught up when the node stopped: it does not vote.
+    """Reports that the node does not vote, because its store was empty or had not caught up.
 
-    ``again``: it is known that the cluster has a past.
+    ``again`` is true if the node knows that the cluster already exists.
     """
 
     again: bool
@@ -78,14 +78,14 @@ class JoiningBegan:
 
 @dataclass(frozen=True, slots=True)
 class JoiningCounts:
-    """The joining node knows the terms of all members: its copies count from now on."""
+    """Reports that the joining node knows the terms of all members, so that its copies now count."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The node is a full voter. ``born``: the cluster is new; else it has caught up."""
+    """Reports that the node is a full voter: of a new cluster if ``born``, or else after catching up."""
 
     born: bool
     term: int
@@ -94,7 +94,7 @@ class Joined:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationChanged:
-    """A configuration is in this node's log, or was truncated; ``index`` 0: the settings count again."""
+    """Reports that a configuration was appended or truncated. With ``index`` 0, the settings apply again."""
 
     index: int
     level: int
@@ -104,7 +104,7 @@ class ConfigurationChanged:
 
 @dataclass(frozen=True, slots=True)
 class LinkRefused:
-    """A peer wants no link with this node; ``reason`` is one of a few fixed words."""
+    """Reports that a peer refuses a link with this node. ``reason`` is one of a few fixed words."""
 
     peer_id: str
     reason: str
@@ -125,7 +125,7 @@ class ProposalRejected:
 
 @dataclass(frozen=True, slots=True)
 class FrameDropped:
-    """A frame of a peer was not taken; ``reason`` is one of a few fixed words."""
+    """Reports that a peer's frame was dropped. ``reason`` is one of a few fixed words."""
 
     peer_id: str
     reason: str
@@ -133,14 +133,14 @@ class FrameDropped:
 
 @dataclass(frozen=True, slots=True)
 class FollowerPaused:
-    """A follower has no room for more log (full disk) and takes heartbeats only."""
+    """Reports that a follower's disk is full, so that the follower takes only heartbeats."""
 
     peer_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class StorageFull:
-    """``full`` True: appends are refused from now; False: they are taken again."""
+    """Reports that appends are refused from now on or, if ``full`` is false, accepted again."""
 
     full: bool
     used: int
@@ -172,7 +172,7 @@ class SnapshotSent:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotAborted:
-    """A transfer ended early; it is begun anew if the follower still needs it."""
+    """Reports that a snapshot's transfer ended early. It begins again if the follower still needs it."""
 
     peer_id: str
     reason: str
@@ -186,7 +186,7 @@ class SnapshotInstalled:
 
 @dataclass(frozen=True, slots=True)
 class DamageFound:
-    """A stored row failed its check; it is not served. ``repairable``: other nodes are asked for it."""
+    """Reports a damaged row, which is not served. If it is ``repairable``, other nodes are asked for it."""
 
     table: str
     index: int | None  # of a log entry
@@ -195,7 +195,7 @@ class DamageFound:
 
 @dataclass(frozen=True, slots=True)
 class RowRepaired:
-    """A damaged row was written back as another node has it."""
+    """Reports that a damaged row was replaced by another node's copy."""
 
     table: str
     peer_id: str
@@ -204,14 +204,14 @@ class RowRepaired:
 
 @dataclass(frozen=True, slots=True)
 class RepairFailed:
-    """No node that could be reached has the row."""
+    """Reports that no reachable node has a copy of a damaged row."""
 
     table: str
 
 
 @dataclass(frozen=True, slots=True)
 class ScrubStepped:
-    """A part of the data was read and checked."""
+    """Reports that the scrubber has read and checked a part of the data."""
 
     rows: int
     bytes: int
@@ -221,13 +221,13 @@ class ScrubStepped:
 
 @dataclass(frozen=True, slots=True)
 class ClockJumped:
-    """The wall clock moved against the monotonic one by this many microseconds."""
+    """Reports by how many microseconds the wall clock has moved against the monotonic clock."""
 
     jump_us: int
 
 
 @dataclass(frozen=True, slots=True)
 class EngineFailed:
-    """The engine has halted; the process must end."""
+    """Reports that the engine has halted, so that the process must end."""
 
     reason: str

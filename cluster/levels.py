@@ -19,7 +19,7 @@ from holdfast.storage.port import Writer
 
 
 class Level(NamedTuple):
-    """One set of rules.
+    """Names one set of replicated rules.
 
     Attributes:
         release: the first release that knows it.

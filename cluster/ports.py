@@ -1,4 +1,4 @@
-"""What the cluster layer is handed: clock, randomness, transport, event sink.
+"""Declares what the cluster layer is handed: a clock, randomness, a transport and an event sink.
 
 Nothing in ``cluster`` reads a clock, draws a random number, opens a socket or
 starts a timer on its own; brokers hand in the real ones, the simulator hands
@@ -18,7 +18,7 @@ from holdfast.v1 import peer_pb2
 
 
 class Clock(Protocol):
-    """A real or a virtual clock."""
+    """Tells the real or the virtual time."""
 
     def monotonic(self) -> float:
         """Return a time in seconds that never goes back, for timers."""
@@ -34,9 +34,9 @@ Randomness = random.Random
 
 @dataclass(frozen=True, slots=True)
 class PeerConnected:
-    """A link to the peer is up in both directions; frames may flow.
+    """Reports that the link to a peer is up in both directions.
 
-    ``hello``: what it said of itself. ``boot_id``: names the run of its process.
+    ``hello`` is the peer's greeting, and ``boot_id`` identifies the present run of its process.
     """
 
     node_id: str
@@ -47,7 +47,7 @@ class PeerConnected:
 
 @dataclass(frozen=True, slots=True)
 class PeerRefused:
-    """The peer wants no link with this node; ``reason`` is one of ``cluster.raft.membership.greeting``."""
+    """Reports that a peer refuses a link. ``cluster.raft.membership.greeting`` has the reasons."""
 
     node_id: str
     reason: str
@@ -57,10 +57,10 @@ class PeerRefused:
 
 @dataclass(frozen=True, slots=True)
 class PeerDisconnected:
-    """The link is gone; what was sent on it may be lost.
+    """Reports that a link is gone, so that frames sent on it may be lost.
 
-    ``refused``: the peer's process is known to be gone (reset, end of stream
-    or connection refused), not merely silent.
+    ``refused`` is true if the peer's process is known to be gone, and is not merely silent: the connection
+    was reset, ended or refused.
     """
 
     node_id: str
@@ -68,7 +68,7 @@ class PeerDisconnected:
 
 
 class PeerMessage(msgspec.Struct, frozen=True):
-    """One frame, in the order sent; never from a connection since replaced."""
+    """Carries one frame. Frames arrive in the order sent, and never from a replaced connection."""
 
     node_id: str
     frame: peer_pb2.PeerFrame
@@ -78,7 +78,7 @@ class PeerMessage(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class PeerActive:
-    """Bytes of a frame that is not complete yet have arrived: a large one on a slow link."""
+    """Reports that part of a frame has arrived, as happens with a large frame on a slow link."""
 
     node_id: str
 
@@ -92,7 +92,7 @@ IN_USE = "IN_USE"
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """The reason for refusing a link, which is sent to the peer."""
+    """Holds the reason for refusing a link, which is sent to the peer."""
 
     reason: str
     message: str

@@ -25,10 +25,10 @@ _SKIPPED_TERMS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """What a data directory has, and may lack.
+    """Says what a surviving data directory has, and what it may lack.
 
     Attributes:
-        members: of its cluster, as far as it knows.
+        members: the members of its cluster, as far as it knows them.
         last_index: where its log ends.
         committed_index: up to here the log is known to be what the cluster had. What follows may never have
             been acknowledged; what others had acknowledged behind the log's end is lost.

@@ -1,1 +1,1 @@
-"""The links between brokers: framed protobuf over TCP, driven by the engine thread."""
+"""Links brokers by framed protobuf over TCP. The engine's thread drives the links."""

@@ -1,4 +1,4 @@
-"""What two brokers say first on a link, and whether they stay connected.
+"""Exchanges the greetings of two brokers, and decides whether they stay connected.
 
 The transport knows names, addresses and the version of the protocol; whether this node wants the link is for
 its engine to say (``cluster.ports.Greeter``). A broker that the engine refuses is told why, so that its own
@@ -28,12 +28,12 @@ UNPROVEN = "UNPROVEN"
 
 @dataclass(slots=True)
 class Handshake:
-    """One node's side of all its handshakes.
+    """Carries out one node's side of all its handshakes.
 
     Attributes:
         client_address, peer_address: where clients and brokers reach this node.
         peers: whom to link with as long as there is no ``greeter``, the engine.
-        tls: this node's certificate; None: it has none, and believes everybody.
+        tls: this node's certificate; with None, the node asks no peer for a proof.
     """
 
     node_id: str
@@ -46,7 +46,7 @@ class Handshake:
     tls: BrokerTls | None = None
 
     def hello(self, refusal: Refusal | None = None) -> bytes:
-        """The first frame of a link; with a ``refusal`` also the last one."""
+        """Return the first frame of a link. With a ``refusal``, it is also the last frame."""
         # Who has not proven to be a broker of this cluster is not told about this one's data.
         is_short = self.greeter is None or (refusal is not None and refusal.reason == UNPROVEN)
         hello = peer_pb2.Hello() if is_short or self.greeter is None else self.greeter.hello()
@@ -63,11 +63,11 @@ class Handshake:
     def judge(
         self, frame: peer_pb2.PeerFrame, dialled: str | None, names: frozenset[str] | None
     ) -> Refusal | None:
-        """Why the link ends here; None: it stays.
+        """Return the reason for ending the link after the peer's first frame, or None to keep the link.
 
         Args:
-            dialled: the node that was called; None: the other side called.
-            names: of brokers, in the other side's certificate; None: the link is in plain text.
+            dialled: the node that was called, or None if the other side called.
+            names: the brokers that the other side's certificate names, or None for a link in plain text.
         """
         if frame.WhichOneof("body") != "hello":
             return Refusal(FOREIGN, "the first frame is not Hello")
@@ -93,17 +93,17 @@ class Handshake:
         return None if known else Refusal(FOREIGN, f"node {hello.node_id!r} is not a member of this cluster")
 
     def is_proven(self, node_id: str, names: frozenset[str] | None) -> bool:
-        """Whether the other side is the broker that it says it is, as far as this one can ask for a proof."""
+        """Tell whether the other side has proved its node id, as far as this broker demands a proof."""
         if self.tls is None:
             return True
         return not self.tls.only if names is None else self.tls.name_of(node_id) in names
 
     def judge_proof(self, node_id: str, names: frozenset[str] | None, *, has_tls: bool) -> Refusal | None:
-        """Why the other side is not believed to be this broker; None: it is.
+        """Return the reason for doubting that the other side is this broker, or None if there is none.
 
         Args:
-            names: as of ``judge``.
-            has_tls: it says that it has a certificate.
+            names: as for ``judge``.
+            has_tls: the other side says that it has a certificate.
         """
         if self.tls is None:
             return None

@@ -1,4 +1,4 @@
-"""From a fresh connection to one over which frames flow: TCP, the first byte, TLS.
+"""Opens a connection for frames, in three steps: TCP, the first byte, and TLS.
 
 Handshakes of TLS take processor time, also for strangers. Those who call get a fifth of the engine's thread
 at most, one step at a time; the others wait.

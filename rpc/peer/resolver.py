@@ -33,7 +33,7 @@ class Resolver:
         self._thread: threading.Thread | None = None
 
     def lookup(self, host: str, port: int) -> Address | None:
-        """The next address to try, or None while the name is being looked up (or cannot be found)."""
+        """Return the next address to try, or None while the name is unresolved."""
         literal = _literal(host, port)
         if literal is not None:
             return literal

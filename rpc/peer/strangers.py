@@ -1,4 +1,4 @@
-"""What was said in the log of callers that are no peers of this broker."""
+"""Remembers what was logged about callers that are not peers of this broker."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Strangers:
         self._log_limit = LogLimit()
 
     def is_news(self, host: str, fault: str, now: float) -> bool:
-        """Whether to write about a fault of somebody at this address; it then counts as said.
+        """Tell whether to log a fault of a caller from this host. If so, the fault counts as logged.
 
         Args:
             now: in seconds of a clock that never goes back.

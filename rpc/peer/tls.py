@@ -33,7 +33,7 @@ _CORK: int | None = getattr(socket, "TCP_CORK", None)
 
 
 class TlsFault(LinkLost):
-    """One side refuses the certificate of the other; somebody has to mend that.
+    """Says that one side refuses the other's certificate, which an operator must mend.
 
     Args:
         is_own: the certificate is this broker's.
@@ -45,7 +45,7 @@ class TlsFault(LinkLost):
 
 
 class HungUp(LinkLost):
-    """The other side ended the handshake without a word, as one does that speaks no TLS."""
+    """Says that the other side closed the connection during the handshake, as one without TLS does."""
 
     def __init__(self) -> None:
         super().__init__("it closed the connection during the TLS handshake", gone=False)
@@ -53,20 +53,20 @@ class HungUp(LinkLost):
 
 @dataclass(frozen=True, slots=True)
 class Contexts:
-    """How to call, and how to be called."""
+    """Holds the TLS contexts for outgoing and for incoming connections."""
 
     client: ssl.SSLContext
     server: ssl.SSLContext
 
 
 class BrokerTls:
-    """This broker's side of TLS with other brokers.
+    """Provides this broker's side of TLS with other brokers.
 
     Its files are looked at when a link is made, by a thread of its own: a file system that hangs must not
     stall heartbeats.
 
     Args:
-        certificates: this broker's.
+        certificates: this broker's certificate files.
         settings: the names of brokers, and whether plain text is refused.
 
     Raises:
@@ -95,7 +95,7 @@ class BrokerTls:
 
     @property
     def only(self) -> bool:
-        """Whether plain text is refused."""
+        """Tell whether links in plain text are refused."""
         return self._settings.only
 
     def name_of(self, node_id: str) -> str:
@@ -116,7 +116,7 @@ class BrokerTls:
         return self._asked
 
     def has_looked(self, number: int) -> bool:
-        """Whether the look with this number is over."""
+        """Tell whether the check of the files with this number has ended."""
         return self._answered >= number
 
     def close(self) -> None:
@@ -158,11 +158,11 @@ def _no_password() -> str:
 
 
 class TlsStream:
-    """An encrypted connection, used like a non-blocking socket.
+    """Encrypts a connection, and is used like a non-blocking socket.
 
     Args:
-        sock: connected; it belongs to the stream from now on.
-        context: to make TLS with.
+        sock: a connected socket, which belongs to the stream from now on.
+        context: the TLS context.
         is_server: the other side has called.
     """
 

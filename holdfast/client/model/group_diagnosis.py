@@ -32,12 +32,12 @@ class GroupDiagnosis:
     """Says what a group's records are waiting for, as the leader sees it now.
 
     Attributes:
-        bottleneck: only for "workers" and "no members" more workers help.
+        bottleneck: the cause of the wait. More workers help only with "workers" and "no members".
 
             * "none": no record waits.
             * "no members": nobody works.
             * "workers": all handlers are busy.
-            * "partitions": ordered by partition, each that is behind has a member to itself.
+            * "partitions": the group is ordered by partition, and each late partition has its own member.
             * "key": most records wait for others of the same key, ``name``.
             * "tenant limit": records wait because tenants such as ``name`` have what their limits allow.
             * "record": records wait for the one at ``place``, which failed, is parked or takes long.
@@ -45,11 +45,11 @@ class GroupDiagnosis:
             * "delivery": records are on their way; if it stays so, brokers or the network are too slow.
             * "failing": most of the latest calls have failed.
             * "unknown": the broker is of a later release.
-        lag: records that are not settled.
+        lag: the number of unsettled records.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
         handlers: how many records all members can handle at once; ``busy`` is how many they are handling.
-        records_per_second: settled over the last half minute or so. With None, not known.
-        seconds_per_record: how long a handler works on a record, on average. With None, not known.
+        records_per_second: the rate of settling over about the last half minute, or None if it is unknown.
+        seconds_per_record: how long a handler works on a record, on average, or None if it is unknown.
         name: the first 64 bytes of the key or tenant that has most of the waiting records, if there is one.
         held_up: about how many records wait for ``name`` or ``place``.
         place: topic, partition and offset. For "partitions", it is the partition with the largest lag.

@@ -59,7 +59,7 @@ _UNCERTAIN = (OutcomeUnknownError, DeadlineExceededError, ClosedError, InternalE
 
 
 def from_rpc(error: grpc.aio.AioRpcError, where: str) -> HoldfastError:
-    """The typed error of a failed call; ``where`` is the broker's address."""
+    """Return the typed error of a failed call. ``where`` is the broker's address."""
     found = _from_details(error.trailing_metadata())
     if found is not None:
         return found
@@ -97,7 +97,7 @@ def _proxy_answer(code: grpc.StatusCode, details: str) -> str:
 
 
 def from_result(error: errors_pb2.Error) -> HoldfastError:
-    """The typed error of a result inside a stream."""
+    """Return the typed error of a result inside a stream."""
     return from_reason(
         error.reason, error.message, metadata=dict(error.metadata), retry_after_ms=error.retry_after_ms
     )
@@ -118,12 +118,12 @@ def failure_of(raw: bytes) -> grpc.aio.AioRpcError:
 
 
 def said_by_broker(error: grpc.aio.AioRpcError) -> bool:
-    """Whether a broker answered, so that a failure is not one of the connection."""
+    """Tell whether a broker sent this error, as opposed to a failure of the connection."""
     return _from_details(error.trailing_metadata()) is not None
 
 
 def is_uncertain(error: HoldfastError) -> bool:
-    """Whether the request may have taken effect in spite of the error."""
+    """Tell whether the request may have taken effect in spite of the error."""
     return isinstance(error, _UNCERTAIN)
 
 

@@ -1,4 +1,4 @@
-"""One look for many who ask the same at the same time."""
+"""Shares one request among the callers who ask the same question at the same time."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ class SharedLook:
         self._task: asyncio.Task[bool] | None = None
 
     async def shared(self, term: int) -> bool:
-        """The answer of the look that is under way or has just been made, else of one that begins now."""
+        """Return the answer of a running or recent request. Without one, make a new request."""
         now = asyncio.get_running_loop().time()
         task = self._task
         stale = task is not None and task.done() and now - self._began >= FRESH_SECONDS
         if task is None or stale or self._term != term:
             task = self._task = asyncio.ensure_future(self._ask(term))
             self._term, self._began = term, now
-        # Who asked may be cancelled; the others still wait.
+        # If one caller is cancelled, the others still need the answer.
         return await asyncio.shield(task)
 
     async def close(self) -> None:

@@ -19,7 +19,7 @@ _NUMBERS = frozenset((0x10, 0x18, 0x20, 0x28, 0x30))
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A StoredBatch: ``facts`` are all its fields but the batch, which is here."""
+    """Holds a StoredBatch in two parts: its batch, and its other fields as ``facts``."""
 
     facts: records_pb2.StoredBatch
     batch: OpenBatch | bytes
@@ -27,7 +27,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class ReplayMessage:
-    """A ReplayResponse: ``rest`` is all but its batches."""
+    """Holds a ReplayResponse in two parts: its batches, and its other fields as ``rest``."""
 
     rest: bus_pb2.ReplayResponse
     batches: Sequence[Stored]
@@ -46,10 +46,12 @@ def parse_replay(raw: bytes) -> ReplayMessage:
 
 
 def open_replay(raw: bytes, least: int = _OPEN_BYTES) -> ReplayMessage | None:
-    """None when it does not begin with a batch of ``least`` bytes, or is not quite what brokers write.
+    """Parse a response that begins with a batch of at least ``least`` bytes.
+
+    Return None for any other response, and for one that is not laid out as brokers write it.
 
     Raises:
-        DecodeError: what is not a batch does not parse.
+        DecodeError: the fields beside the batches cannot be parsed.
     """
     batches: list[Stored] = []
     at, end = 0, len(raw)

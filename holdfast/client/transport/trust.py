@@ -1,4 +1,4 @@
-"""Why a client and a broker do not trust each other.
+"""Explains why a client and a broker do not trust each other.
 
 gRPC says little of a failed handshake, and brokers end one without a word. So the client looks for itself: it
 opens a second connection to the same address.
@@ -41,11 +41,11 @@ _OTHER_NAME = (62, 64)
 
 
 class _Seen(NamedTuple):
-    """What became of a connection.
+    """Holds the outcome of a test connection.
 
     Attributes:
-        error: of the handshake; None: it went well.
-        speaks: the broker went on to talk.
+        error: the handshake's error, or None if it succeeded.
+        speaks: the broker sent data after the handshake.
         serves_clients: it agreed to the protocol of gRPC, which brokers do not speak among themselves.
     """
 
@@ -56,7 +56,7 @@ class _Seen(NamedTuple):
 
 
 def is_about_trust(details: str) -> bool:
-    """Whether a text of gRPC's may be of a failed handshake."""
+    """Tell whether a message of gRPC may come from a failed handshake."""
     return _HANDSHAKE.search(details) is not None
 
 
@@ -138,11 +138,11 @@ class TrustCheck:
         )
 
     def _between_brokers(self, above: int) -> str:
-        """What to call instead of the port between brokers, which is 1 above the one for plain text."""
+        """Say which port to call instead of the peer port, which is one above the port for plain text."""
         return f"this port is for other brokers: {_suggest(self._address, above - 1, 'the one for clients')}"
 
     def _context(self, *, names: bool) -> ssl.SSLContext:
-        """The client's own demands."""
+        """Return a TLS context with the client's own certificate and authorities."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = names
         # gRPC accepts an intermediate authority without its root, so this check has to accept it too.
@@ -157,7 +157,7 @@ class TrustCheck:
         return context
 
     async def _fault_of_broker(self, error: ssl.SSLCertVerificationError) -> str:
-        """What is wrong with the broker's certificate."""
+        """Say what is wrong with the broker's certificate."""
         ca = self._credentials.ca or "the public authorities (name the cluster's own: ca)"
         if error.verify_code in _OTHER_NAME:
             seen = await _connect(self._address, self._context(names=False))
@@ -189,7 +189,7 @@ class TrustCheck:
         return f"its certificate is not trusted: {error.verify_message}"
 
     def _fault_of_client(self) -> str:
-        """Why a broker ends a connection after a handshake that went well on this side."""
+        """Say why a broker ends a connection after a handshake that succeeded on the client's side."""
         cert = self._credentials.cert
         if cert is None:
             return (
@@ -243,7 +243,7 @@ async def _connect(address: str, context: ssl.SSLContext) -> _Seen:
 
 
 async def _certificate(address: str) -> x509.Certificate | None:
-    """The broker's certificate, whatever it is worth."""
+    """Fetch the broker's certificate, without verifying it."""
     from cryptography import x509  # noqa: PLC0415  (it takes some time, and is seldom needed)
 
     host, _, port = address.rpartition(":")
@@ -257,7 +257,7 @@ async def _certificate(address: str) -> x509.Certificate | None:
 
 
 def _trusting() -> ssl.SSLContext:
-    """For a look at whoever is there: nothing is sent."""
+    """Return a TLS context that verifies nothing. It serves only to read a certificate, never to send."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -286,6 +286,6 @@ def _time(when: datetime) -> str:
 
 
 def _suggest(address: str, above: int, what: str) -> str:
-    """``call 10.0.0.5:7452, its port for TLS unless the broker was set up otherwise``."""
+    """Suggest the port that by convention lies ``above`` the port of an address."""
     host, _, port = address.rpartition(":")
     return f"call {what}, by custom {host}:{int(port) + above}"
