@@ -7,16 +7,14 @@ from html import escape
 
 from holdfast.chaos.checker.history import Fault, Publish, Read
 from holdfast.chaos.checker.history import Outcome as Ended
-from holdfast.chaos.drills import curves
 from holdfast.chaos.drills.plot import Timeline, draw, quantile
 from holdfast.chaos.drills.stage import Outcome
 
 STYLE = """
 :root { color-scheme: light dark; --ink: #1c2330; --soft: #5d6878; --paper: #ffffff; --line: #d5dae1;
-  --fault: #d64545; --acks: #1f6fb2; --p50: #2a8c5c; --p99: #b9770e; --good: #22804f; --bad: #b3261e; }
+  --fault: #d64545; --good: #22804f; --bad: #b3261e; }
 @media (prefers-color-scheme: dark) { :root { --ink: #e4e8ee; --soft: #9aa5b4; --paper: #14181f;
-  --line: #333b47; --fault: #ff7b72; --acks: #6cb6ff; --p50: #57c793; --p99: #f0b95a; --good: #57c793;
-  --bad: #ff8a80; } }
+  --line: #333b47; --fault: #ff7b72; --good: #57c793; --bad: #ff8a80; } }
 body { font: 15px/1.5 system-ui, sans-serif; color: var(--ink); background: var(--paper);
   max-width: 1000px; margin: 2rem auto; padding: 0 1rem; }
 h1 { font-size: 1.5rem; margin-bottom: .2rem; } h2 { font-size: 1.1rem; margin-top: 2rem; }
@@ -28,11 +26,8 @@ table { border-collapse: collapse; } td, th { text-align: left; padding: .15rem 
 svg { width: 100%; height: auto; } svg text { font: 11px system-ui, sans-serif; fill: var(--ink); }
 svg .title { fill: var(--soft); } svg .grid { stroke: var(--line); stroke-width: .6; }
 svg .axis { stroke: var(--soft); } svg .fault { fill: var(--fault); opacity: .13; }
-svg .bar { fill: var(--fault); opacity: .45; } svg .area { fill: var(--acks); opacity: .18; }
-svg polyline { fill: none; stroke-width: 1.6; } svg .acks { stroke: var(--acks); }
-svg polyline.p50 { stroke: var(--p50); } svg polyline.p99 { stroke: var(--p99); }
-svg circle.p50, svg text.p50.key { fill: var(--p50); } svg circle.p99, svg text.p99.key { fill: var(--p99); }
-svg .leader { opacity: .75; } svg .on { fill: var(--ink); }
+svg .bar { fill: var(--fault); opacity: .45; }
+svg polyline { fill: none; stroke-width: 1.6; stroke-linecap: round; } svg .leader { opacity: .75; }
 svg .c0 { fill: #4f9bd9; } svg .c1 { fill: #58b98a; } svg .c2 { fill: #d9a441; } svg .c3 { fill: #b07cd0; }
 svg .c4 { fill: #d97a6c; }
 svg .bound { stroke: var(--fault); stroke-dasharray: 6 4; }
@@ -70,8 +65,7 @@ def render(outcome: Outcome, *, summary: str, command: str, began: str, history_
         f'<p>{escape(summary)}. <span class="soft">{escape(began)}, {outcome.took:.1f} s.</span></p>',
         f"<pre>{escape(outcome.line())}</pre>",
         *_violations(outcome),
-        draw(Timeline(acks, outcome.seen, faults, outcome.nodes, end * 1.02)),
-        *[curves.draw(curve, end * 1.02) for curve in outcome.curves],
+        draw(Timeline(acks, outcome.seen, faults, outcome.nodes, end * 1.02), outcome.curves),
         "<h2>Numbers</h2>",
         _table(_numbers(outcome, acks)),
         "<h2>Faults</h2>",

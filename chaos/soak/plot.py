@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from html import escape
 
-from holdfast.chaos.drills.curves import Curve, Mark, Point, draw
+from holdfast.chaos.drills.curves import Curve, Mark, Point, TimeAxis, draw
 from holdfast.chaos.drills.report import STYLE
 
 #: A broker without samples for this many seconds was down.
@@ -20,7 +20,7 @@ def panel(title: str, unit: str, lines: Mapping[str, Sequence[Point]]) -> Curve:
 def page(title: str, summary: Sequence[str], panels: Sequence[Curve], marks: Sequence[Mark]) -> str:
     """Return the HTML document."""
     end = max((at for each in panels for line in each.lines.values() for at, _ in line), default=1.0)
-    plots = "\n".join(draw(each, end, marks) for each in panels)
+    plots = "\n".join(draw(each, TimeAxis(end, marks)) for each in panels)
     notes = "".join(f"<li>{mark.at:.0f} s: {escape(mark.label)}</li>" for mark in marks)
     text = escape("\n".join(summary))
     return (

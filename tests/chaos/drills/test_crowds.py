@@ -15,7 +15,7 @@ from holdfast.chaos.checker.history import History
 from holdfast.chaos.crowd.clients import Crowd
 from holdfast.chaos.crowd.plan import Plan, Report, Stored, id_of, value_of
 from holdfast.chaos.drills.crowds import Crowds, latency_ms, rate_of
-from holdfast.chaos.drills.curves import Curve, draw, rates
+from holdfast.chaos.drills.curves import Curve, TimeAxis, draw, rates
 from holdfast.chaos.drills.gauges import Gauges
 from holdfast.chaos.drills.processors import ProcessorClock, apart
 from holdfast.chaos.drills.reconnect_storm import _served_after
@@ -169,9 +169,9 @@ def test_rates_show_silence() -> None:
 
 def test_curves_are_well_formed() -> None:
     curve = Curve("a <title> & more", {"n1": [(0.0, 1.0), (2.0, 3.0)], "n2": []}, bound=5.0)
-    drawn = ElementTree.fromstring(draw(curve, 2.0))
+    drawn = ElementTree.fromstring(draw(curve, TimeAxis(2.0)))
     assert len(drawn.findall("polyline")) == 1
-    ElementTree.fromstring(draw(Curve("nothing", {}), 0.0))
+    ElementTree.fromstring(draw(Curve("nothing", {}), TimeAxis(0.0)))
 
 
 def test_brokers_and_clients_are_apart_for_a_while(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
