@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from holdfast import Client, HoldfastError, SyncClient
 from scripts.reference import markdown
+from scripts.reference.internals import is_internal
 from scripts.reference.subjects import SUBJECTS, Subject, subject_of
 
 _MODULES = ("holdfast", "holdfast.testing", "holdfast.inbox", "holdfast.outbox", "holdfast.backup")
@@ -28,16 +29,6 @@ their own, and so have [positions, times and durations](times.md).
 """
 #: A longer signature has one parameter on each line.
 _WIDTH = 100
-
-#: Other parts of the package call these methods, so they have no underscore, but programs do not need them.
-_INTERNAL = re.compile(
-    r"\w*(Membership|Subscription)\.(abandon|by_place|check_ack|consumed|fence|handle_among|hear|in_order"
-    r"|is_overdue|release_overdue|wait_for_leases|broker_selects_copies|compacted_topics|absent_topics"
-    r"|definition|max_lease_ms|session"
-    r"|is_outdated|lease|let_go|release_waiting|settled_before|subscription|take_one)"
-    r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(backlog|finish|lock|row|take)|\w+\.(to_)?message"
-    r"|\w+Inbox\.(is_new|mark|pruned)"
-)
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -113,6 +104,7 @@ def _public(module_name: str) -> Iterator[tuple[str, Any]]:
 def _describe(name: str, value: Any) -> str:
     node = _definition(value)
     if not isinstance(node, ast.ClassDef):
+        node = _without_internal_arguments(node)
         return _join(_signature(node, name), _doc(node))
     if value in (Client, SyncClient):
         return _doc(node)
@@ -122,9 +114,21 @@ def _describe(name: str, value: Any) -> str:
     if value.__module__.startswith(("holdfast.inbox.", "holdfast.outbox.")) and "__init__" in vars(value):
         parts = _constructor(node, bases)
     for method_name, method in sorted(_methods(bases).items()):
-        if not _INTERNAL.fullmatch(title := f"{name}.{method_name}"):
-            parts += [f"### {title}", _signature(method, method_name), _doc(method)]
+        if not is_internal(name, method_name):
+            parts += [f"### {name}.{method_name}", _signature(method, method_name), _doc(method)]
     return _join(*parts)
+
+
+def _without_internal_arguments(function: _Function) -> _Function:
+    """Return a copy of a function whose signature and docstring lack its internal keyword arguments."""
+    function = copy.deepcopy(function)
+    arguments, text = function.args, ast.get_docstring(function) or ""
+    for at, argument in reversed(list(enumerate(arguments.kwonlyargs))):
+        if is_internal(function.name, argument.arg):
+            del arguments.kwonlyargs[at], arguments.kw_defaults[at]
+            text = re.sub(rf"\n    {argument.arg}: .*(\n        .*)*", "", text)
+    function.body = [ast.Expr(ast.Constant(text))]
+    return function
 
 
 def _constructor(node: ast.ClassDef, bases: list[type]) -> list[str]:

@@ -10,6 +10,7 @@ import typer.main
 
 import holdfast
 from holdfast.cli.app import app
+from holdfast.inbox import SqliteInbox
 from holdfast.rpc.settings import load
 from holdfast.testing import embedded_broker
 from scripts import reference
@@ -27,6 +28,16 @@ def test_every_call_of_the_client_is_described():
     page = "".join(path.read_text(encoding="utf-8") for path in reference.FOLDER.glob("python/*.md"))
     calls = [name for name, _ in inspect.getmembers(holdfast.Client, inspect.isfunction) if name[0] != "_"]
     assert [name for name in calls if page.count(f"## Client.{name}\n") != 1] == []
+
+
+def test_internals_are_omitted_and_keep_working():
+    page = "".join(path.read_text(encoding="utf-8") for path in reference.FOLDER.glob("python/*.md"))
+    assert "on_made" in inspect.signature(holdfast.subscriber).parameters
+    assert "on_made" not in page
+    assert "* `on_replay`: " in page
+    for name in ("is_new", "mark", "pruned"):
+        assert hasattr(SqliteInbox, name)
+        assert f"Inbox.{name}\n" not in page
 
 
 def test_a_module_without_a_subject_is_named():

@@ -1,0 +1,40 @@
+"""Names what the Python reference omits.
+
+Other parts of the package use these names, so they have no underscore. They keep working, but programs do not
+need them.
+"""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+
+_MEMBER = (
+    "abandon absent_topics broker_selects_copies by_place check_ack compacted_topics consumed definition "
+    "fence handle_among hear in_order is_outdated is_overdue lease let_go max_lease_ms release_overdue "
+    "release_waiting session settled_before subscription take_one wait_for_leases"
+)
+
+#: Maps a pattern of classes or functions to their internal methods or arguments.
+INTERNALS = {
+    "*": "message to_message",
+    "*Inbox": "is_new mark pruned",
+    "*Membership": _MEMBER,
+    "*Outbox": "backlog close finish lock row take",
+    "*Subscription": _MEMBER,
+    "Batch": "by_append_time select",
+    "Condition": "evaluate* needing_headers test",
+    "GroupDefinition": "both_ends_in_words",
+    "Handler": "parts redefines shapes",
+    "Table": "progress",
+    "VirtualClock": "due polling sleeps wall_us",
+    "subscriber": "on_made",
+}
+
+
+def is_internal(owner: str, name: str) -> bool:
+    """Tell whether the reference omits a method of a class, or an argument of a function."""
+    return any(
+        fnmatchcase(owner, owners) and fnmatchcase(name, pattern)
+        for owners, patterns in INTERNALS.items()
+        for pattern in patterns.split()
+    )
