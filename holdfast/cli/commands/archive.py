@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from holdfast.cli.commands.archive_repair import NO_MARKER, forget, repair, verified
+from holdfast.cli.framework.confirming import check_given, confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output.gaps import describe_ranges
 from holdfast.cli.output.printing import note, print_json, print_table, say
@@ -55,7 +56,6 @@ def set_archive(
 
     The exit code is 1 if a broker cannot. The location stays set, and that broker keeps trying.
     """
-    from holdfast.cli.framework.confirming import confirm
     from holdfast.cli.framework.session import with_client
 
     if take_over:
@@ -141,7 +141,6 @@ def unknown(
 
     They come from interrupted uploads, from a former site, or from a copy of the cluster.
     """
-    from holdfast.cli.framework.confirming import check_given, confirm
     from holdfast.cli.framework.session import with_client
 
     check_given(prefix, "NAME", "the whole archive")

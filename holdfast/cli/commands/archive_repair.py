@@ -11,6 +11,7 @@ from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, T
 from holdfast.cli.output.gaps import describe_ranges
 from holdfast.cli.output.printing import note, print_json, say
 from holdfast.cli.output.progress import ProgressBar
+from holdfast.errors import FailedPreconditionError
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
@@ -93,7 +94,6 @@ def forget(
     as missed, and a replay across them fails. This cannot be undone, so try `archive repair` first.
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.errors import FailedPreconditionError
 
     if not topic.strip():
         raise typer.BadParameter("it is empty.", param_hint="'TOPIC'")

@@ -10,6 +10,7 @@ import typer
 
 from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.printing import note, print_json
 
 
 def asyncapi(
@@ -35,7 +36,6 @@ def asyncapi(
     """
     from holdfast.cli.actions.asyncapi import Document, write_yaml
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import note, print_json
 
     document = Document()
     if cluster or not workers:

@@ -11,8 +11,9 @@ import typer
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_moment, parsing
-from holdfast.cli.output.printing import attributes, note, say, shown_second
+from holdfast.cli.output.printing import attributes, note, print_json, print_table, say, shown_second
 from holdfast.common import identities
+from holdfast.errors import InvalidArgumentError
 from holdfast.text.durations import relative_us
 from holdfast.text.time_text import moment
 
@@ -56,7 +57,6 @@ def allow(
     Example: holdfast auth allow billing publish 'orders.*'
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     with_client(endpoints, lambda bus: bus.allow(identity, _action(action), pattern, timeout=timeout))
     if as_json:
@@ -101,7 +101,6 @@ def allow_worker(
     """
     from holdfast.cli.actions.worker_grants import plan_grants
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     async def work(bus: holdfast.Client) -> list[Grant]:
         grants = await plan_grants(bus, identity, group, topics or [], dead_letter, publishes or [], timeout)
@@ -130,7 +129,6 @@ def disallow(
     Give the same arguments as for `allow`. Other grants of the identity still apply.
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     async def work(bus: holdfast.Client) -> tuple[list[Grant], bool, str]:
         before = await bus.grants(identity, timeout=timeout)
@@ -160,7 +158,6 @@ def list_grants(
 ) -> None:
     """List the grants."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json, print_table
 
     grants = with_client(endpoints, lambda bus: bus.grants(identity, timeout=timeout))
     if as_json:
@@ -188,7 +185,6 @@ def check(
     The exit code is 1 if the action is not allowed.
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     found = with_client(
         endpoints, lambda bus: bus.check_access(identity, _action(action), name, timeout=timeout)
@@ -216,7 +212,6 @@ def whoami(
 ) -> None:
     """Show the identity under which the brokers know you."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     found = with_client(endpoints, lambda bus: bus.check_access(timeout=timeout))
     if as_json:
@@ -255,7 +250,6 @@ def create_token(
     The brokers keep no copy, so save the output: holdfast auth token create billing > token
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
     from holdfast.common import tokens
 
     end = None if expires is None else _parse_end(expires)
@@ -293,7 +287,6 @@ def list_tokens(
 ) -> None:
     """List the tokens, without their secrets."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json, print_table
 
     found = with_client(endpoints, lambda bus: bus.tokens(identity, timeout=timeout))
     if as_json:
@@ -331,9 +324,7 @@ def revoke_token(
     Within a second, all brokers refuse the token and end the calls that use it.
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
     from holdfast.common import tokens
-    from holdfast.errors import InvalidArgumentError
 
     if whole := tokens.parse(token_id.strip()):
         token_id = whole.id

@@ -19,8 +19,9 @@ from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 from holdfast.cli.framework.times import parse_duration, parse_moment
 from holdfast.cli.output.gaps import describe_ranges
-from holdfast.cli.output.printing import attributes, note, say
+from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
 from holdfast.common.portability import require_broker_system
+from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.text.sizes import counted, human_bytes
 from holdfast.text.time_text import format_time
 
@@ -98,7 +99,6 @@ def take(
     Later runs copy only new data. `holdfast backup DIR` is short for this command.
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.errors import HoldfastError
 
     pause = None if every is None else _duration(every, "--every")
     kept = None if keep is None else _duration(keep, "--keep")
@@ -125,7 +125,6 @@ def take(
 
 
 async def _take(bus: holdfast.Client, place: str, full: bool, as_json: bool) -> None:
-    from holdfast.cli.output.printing import print_json
 
     shown = _Shown("copied")
     try:
@@ -162,7 +161,6 @@ def prune(
 
 def _prune(place: str, keep: float, as_json: bool, *, dry_run: bool = False) -> Pruned:
     import holdfast.backup
-    from holdfast.cli.output.printing import print_json
 
     done = holdfast.backup.prune(place, keep=keep, dry_run=dry_run)
     start = format_time(done.from_us)
@@ -194,8 +192,6 @@ def status(
     This command does not need a broker.
     """
     from holdfast.backup_format.catalog import Catalog
-    from holdfast.cli.output.printing import print_json
-    from holdfast.errors import FailedPreconditionError
     from holdfast.file_stores.targets import open_target
 
     limit = None if max_age is None else _duration(max_age, "--max-age")
@@ -217,7 +213,6 @@ def status(
 def list_points(place: Place, as_json: Json = False) -> None:
     """List the backups, and the log indexes and times that can be restored."""
     from holdfast.backup_format.catalog import Catalog
-    from holdfast.cli.output.printing import print_json, print_table
     from holdfast.file_stores.targets import open_target
 
     catalog = Catalog.existing(open_target(place))
@@ -256,7 +251,6 @@ def verify(place: Place, as_json: Json = False) -> None:
     The exit code is 1 if there are any.
     """
     from holdfast.backup import checking
-    from holdfast.cli.output.printing import print_json
     from holdfast.file_stores.targets import open_target
 
     shown = _Shown("read")
@@ -340,7 +334,6 @@ def restore(
     """
     require_broker_system("a restore")
     from holdfast.backup import restoring
-    from holdfast.cli.output.printing import print_json
     from holdfast.file_stores.targets import open_target
 
     time_us = None if time is None else parse_moment(time, "--time")

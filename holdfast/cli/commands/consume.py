@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import typer
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
-from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.framework.times import parse_position, parse_seconds
 
 
 def consume(
@@ -77,7 +77,6 @@ def consume(
     """
     from holdfast.cli.actions.consuming import ConsumeRequest, MemberRequest, print_group
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.framework.times import parse_position
 
     initial = parse_position(start, "--from")
     if initial.kind == "offset":

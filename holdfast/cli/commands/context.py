@@ -10,6 +10,7 @@ import typer
 
 from holdfast.cli.framework.options import Json, find_target, split_endpoints
 from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.errors import FailedPreconditionError
 
 if TYPE_CHECKING:
     from holdfast.common.contexts import ContextFile
@@ -77,7 +78,6 @@ def add(
     from holdfast import ClientOptions
     from holdfast.common.credential_files import read_credentials
     from holdfast.common.target import Target
-    from holdfast.errors import FailedPreconditionError
 
     if certificate is not None:
         if any((cert, key, token_file)):

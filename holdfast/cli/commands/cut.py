@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.printing import to_json
 
 
 def cut(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 10.0, as_json: Json = False) -> None:
@@ -11,7 +12,6 @@ def cut(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 10.0, as_js
     Other commands accept a cut for --from, --to and --start.
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import to_json
 
     now = with_client(endpoints, lambda bus: bus.cut(timeout=timeout))
     print(to_json({"cut": str(now), "history": now.history, "index": now.index}) if as_json else now)

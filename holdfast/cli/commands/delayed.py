@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output.printing import (
     note,
@@ -95,7 +96,6 @@ def cancel(
 
     The exit code is 1 if no delayed record has this name.
     """
-    from holdfast.cli.framework.confirming import confirm
     from holdfast.cli.framework.session import with_client
 
     confirm(yes, "this discards the record", f"Cancel {name} of {topic}?", "nothing was cancelled")

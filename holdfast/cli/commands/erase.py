@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import note, print_json, say
@@ -51,7 +52,6 @@ def erase(
 
     Run `holdfast vacuum` afterwards to remove their bytes from the disks.
     """
-    from holdfast.cli.framework.confirming import confirm
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.progress import ProgressBar
 

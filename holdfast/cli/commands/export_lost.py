@@ -13,6 +13,7 @@ import typer
 from holdfast.cli.framework.options import Json
 from holdfast.cli.output.printing import note, print_json, say, to_json
 from holdfast.common.portability import require_broker_system
+from holdfast.errors import HoldfastError
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
@@ -120,7 +121,6 @@ class _Downloads:
 
     def _load(self, chunk: ChunkRow) -> list[IndexRow]:
         from holdfast.cluster.state.archive_ops import expect_location
-        from holdfast.errors import HoldfastError
         from holdfast.storage import archive, chunks, partitions, rewrites
 
         # After an outage, each further request would only wait for its timeout.

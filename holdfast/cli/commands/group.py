@@ -11,7 +11,8 @@ from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.framework.times import parsing
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnavailableError
 from holdfast.settings.group_rules import split_backoff, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 
@@ -48,7 +49,6 @@ def list_groups(
     from holdfast.cli.commands.group_lag import totals
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import as_dict, list_row
-    from holdfast.cli.output.printing import print_json, print_table
 
     async def ask(bus: Any) -> tuple[list[GroupInfo], dict[str, tuple[int, str]]]:
         return await bus.groups(timeout=timeout), totals(await bus.lag(timeout=timeout)) if lag else {}
@@ -76,7 +76,6 @@ def describe(
     """
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import show
-    from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnavailableError
     from holdfast.operations.disks import of_slow_leader
 
     async def ask(bus: Any) -> tuple[GroupInfo, GroupDiagnosis | None]:
@@ -169,7 +168,6 @@ def delete(
         "nothing was deleted",
     )
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     with_client(endpoints, lambda bus: bus.delete_group(name, timeout=timeout))
     if as_json:
@@ -191,8 +189,6 @@ async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) 
     # A definition is replaced as a whole; what is not named is sent as it stands.
     group = await bus.group(name, timeout=timeout)
     if group.definition is None:
-        from holdfast.errors import FailedPreconditionError
-
         raise FailedPreconditionError(
             f"group {name!r} was never defined; define it: holdfast group create {name} --topic TOPIC"
         )

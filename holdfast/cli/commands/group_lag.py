@@ -10,7 +10,7 @@ import typer
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_duration
-from holdfast.cli.output.printing import note
+from holdfast.cli.output.printing import note, print_json, print_table
 
 if TYPE_CHECKING:
     import holdfast
@@ -48,7 +48,6 @@ def lag(
 
 
 def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -> None:
-    from holdfast.cli.output.printing import print_json, print_table
 
     if as_json:
         print_json({"lags": lags})

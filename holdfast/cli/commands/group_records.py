@@ -9,7 +9,7 @@ import typer
 from holdfast.cli.framework.confirming import check_given, confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import note, print_json, say
 from holdfast.text.sizes import counted
 
 Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
@@ -152,7 +152,6 @@ def restore(
         what = f"all parked records of group {name}" if everything else f"records of group {name}"
         confirm(yes, f"this settles {what} unhandled", f"Settle {what} unhandled?", "nothing was settled")
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     count = with_client(
         endpoints,

@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.framework.options import Json, Timeout
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import note, print_json, print_table, say
 from holdfast.errors import HoldfastError
 
 _DEFAULT_DIRECTORY = Path("holdfast-data/local")
@@ -58,7 +58,6 @@ def up(
     """
     from holdfast.cli.local.brokers import LocalBrokers
     from holdfast.cli.local.console import start_console
-    from holdfast.cli.output.printing import print_json, print_table
 
     brokers = LocalBrokers(directory, port, secure)
     started = brokers.up(timeout)
@@ -115,7 +114,6 @@ def down(
     """
     from holdfast.cli.local.brokers import LocalBrokers
     from holdfast.cli.local.console import stop_console
-    from holdfast.cli.output.printing import print_json
 
     brokers = LocalBrokers(directory)
     had_console = stop_console(brokers)

@@ -12,6 +12,7 @@ from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PriorityOption
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.input.format_names import InputFormat
+from holdfast.errors import FailedPreconditionError, UnknownTopicError
 
 Skip = Annotated[
     int,
@@ -178,7 +179,6 @@ def publish(
     from holdfast.cli.input.events import Fields
     from holdfast.cli.input.formats import Reading
     from holdfast.cli.input.sources import open_source
-    from holdfast.errors import FailedPreconditionError, UnknownTopicError
 
     try:
         layout = Layout(None if separator is None else parse_separator(separator), title_lines, decimal_mark)

@@ -11,7 +11,7 @@ import typer
 
 import holdfast
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
-from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.framework.times import parse_position, parse_seconds
 from holdfast.errors import FailedPreconditionError
 
 
@@ -58,7 +58,6 @@ def push(
     """
     from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.framework.times import parse_position
     from holdfast.integrations.webhooks import RETRY, webhook
     from holdfast.text.text_input import utf8_lines
 

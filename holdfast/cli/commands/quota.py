@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, parse_size
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import note, print_json, print_table, say
 
 app = typer.Typer(no_args_is_help=True, help="Limit how much each identity may publish.")
 
@@ -76,7 +76,6 @@ def set_quota(
         )
     from holdfast import Quota
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
     from holdfast.text.sizes import human_bytes
 
     async def replace(bus: Any) -> None:
@@ -121,7 +120,6 @@ def remove(
 ) -> None:
     """Remove a quota."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     with_client(endpoints, lambda bus: bus.remove_quota(identity, topic, timeout=timeout))
     if as_json:
@@ -136,7 +134,6 @@ def list_quotas(
 ) -> None:
     """List the quotas."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json, print_table
     from holdfast.text.sizes import human_bytes
 
     quotas = with_client(endpoints, lambda bus: bus.quotas(timeout=timeout))

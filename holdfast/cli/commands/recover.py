@@ -10,8 +10,11 @@ from typing import Annotated
 
 import typer
 
+from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import Json
+from holdfast.cli.output.printing import note, print_result
 from holdfast.common.portability import require_broker_system
+from holdfast.errors import FailedPreconditionError
 
 
 def recover(
@@ -61,8 +64,6 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
     import time
 
     from holdfast.cli.actions import entry_skipping
-    from holdfast.cli.framework.confirming import confirm
-    from holdfast.cli.output.printing import note, print_result
     from holdfast.cluster import entry_skip
     from holdfast.cluster.configuration import Member
     from holdfast.cluster.recovery import examine
@@ -121,10 +122,7 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bo
     import time
 
     from holdfast.cli.actions.promotion_checks import objections
-    from holdfast.cli.framework.confirming import confirm
-    from holdfast.cli.output.printing import note, print_result
     from holdfast.cluster import promotion
-    from holdfast.errors import FailedPreconditionError
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage.identity import open_existing
     from holdfast.storage.origin import is_copy

@@ -9,6 +9,7 @@ import typer
 
 from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.times import parse_position
 
 
 class Basis(StrEnum):
@@ -97,7 +98,6 @@ def replay(
     """
     from holdfast.cli.actions.reading import ReplayRequest, print_replay, printer
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.framework.times import parse_position
     from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)

@@ -9,7 +9,9 @@ import typer
 
 from holdfast.cli.commands.publish import parse_header
 from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
+from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_duration
 from holdfast.cli.output.printing import (
     attributes,
     note,
@@ -84,7 +86,6 @@ def set_schedule(
     Example: holdfast schedule set nightly jobs report --cron '30 2 * * *'
     """
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.framework.times import parse_duration
 
     if (cron is None) == (every is None):
         raise typer.BadParameter("a schedule needs either --cron or --every.")
@@ -184,7 +185,6 @@ def delete(
     as_json: Json = False,
 ) -> None:
     """Delete a schedule. The records that it published are kept."""
-    from holdfast.cli.framework.confirming import confirm
     from holdfast.cli.framework.session import with_client
 
     confirm(yes, "this deletes the schedule", f"Delete schedule {name}?", "nothing was deleted")

@@ -15,6 +15,7 @@ from holdfast.cli.framework.loading import load_object
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import note, print_json, print_result, print_table, say
+from holdfast.errors import FailedPreconditionError
 
 app = typer.Typer(no_args_is_help=True, help="Keep invalid records out of a topic.")
 
@@ -65,7 +66,6 @@ def show(
 ) -> None:
     """Print a topic's JSON Schema. Its version and violations go to standard error."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.errors import FailedPreconditionError
 
     info = with_client(endpoints, lambda bus: bus.schema(topic, version, timeout=timeout))
     if info is None:

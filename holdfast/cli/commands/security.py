@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from holdfast.cli.framework.options import Json
+from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
+from holdfast.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from holdfast.certificates.checks import Looked
@@ -69,7 +71,6 @@ def init(
 ) -> None:
     """Create a CA, and certificates for the brokers and an administrator."""
     from holdfast.certificates.directory import CertificateDirectory
-    from holdfast.cli.output.printing import note
 
     made = CertificateDirectory(directory)
     if if_not_exists:
@@ -144,8 +145,6 @@ def show(
 
     The exit code is 1 if there is a problem. A certificate that expires within 30 days counts as a problem.
     """
-    from holdfast.cli.output.printing import print_json, print_table, say
-
     found = _look(path)
     shown = [(file, looked) for file, looked in found if looked.problems or not problems_only]
     if as_json:
@@ -172,7 +171,6 @@ def _look(path: Path) -> list[tuple[Path, Looked]]:
     from holdfast.certificates import files
     from holdfast.certificates.checks import look_at
     from holdfast.certificates.directory import CertificateDirectory
-    from holdfast.errors import ConfigurationError
 
     now = datetime.now(UTC)
     looked: list[tuple[Path, Path | None, Path | None]]
@@ -199,7 +197,6 @@ def _look(path: Path) -> list[tuple[Path, Looked]]:
 
 def _print(entries: list[Entry], *, as_json: bool) -> None:
     from holdfast.certificates import files
-    from holdfast.cli.output.printing import print_json, print_table
 
     found = [(entry, _look(entry.folder)[0][1]) for entry in entries]
     if as_json:
@@ -213,7 +210,6 @@ def _print(entries: list[Entry], *, as_json: bool) -> None:
 
 
 def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
-    from holdfast.cli.output.printing import attributes
 
     more = {"from": looked.begins, "until": looked.ends, "file": str(file), "problems": looked.problems}
     return attributes(looked, "name kind hosts issuer") | more

@@ -11,7 +11,7 @@ from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.setting_options import parse_options, setting_options
-from holdfast.cli.output.printing import attributes, note, say
+from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
 from holdfast.settings.topics import PARTITIONS, TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.text.sizes import counted, human_bytes
 
@@ -53,7 +53,6 @@ def list_topics(
 ) -> None:
     """List the topics."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json, print_table
 
     topics = with_client(endpoints, lambda bus: bus.topics(timeout=timeout))
     if as_json:
@@ -113,7 +112,6 @@ def compact(
     """Compact a topic now, instead of waiting for the brokers."""
     from holdfast.cli.actions import compacting
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     done = with_client(endpoints, lambda bus: compacting.compact(bus, name, timeout))
     if as_json:
@@ -134,7 +132,6 @@ def delete(
 ) -> None:
     """Delete a topic, its records, and all groups' positions in it."""
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import print_json
 
     if yes or sys.stdin.isatty():  # else there is nobody to tell, nor to ask
         with_client(endpoints, lambda bus: _tell_of_groups(bus, name, timeout))
@@ -207,7 +204,6 @@ def _as_dict(topic: Any) -> dict[str, Any]:
 
 
 def _show(topic: Any, as_json: bool) -> None:
-    from holdfast.cli.output.printing import print_json, print_table
     from holdfast.text.durations import human_duration
 
     if as_json:

@@ -12,6 +12,8 @@ import typer
 
 from holdfast.cli.commands.publish import Patience, Skip
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
+from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.printing import note, print_json
 from holdfast.text.sizes import counted
 
 
@@ -75,8 +77,6 @@ def export_topic(
     from holdfast.cli.actions.exports import export_parquet, export_records, whole_file
     from holdfast.cli.actions.reading import ReplayRequest, progress_bar
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.framework.times import parse_position
-    from holdfast.cli.output.printing import note, print_json
 
     export = export_records
     if file_format is ExportFormat.PARQUET:

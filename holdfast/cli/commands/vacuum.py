@@ -10,6 +10,7 @@ import typer
 from holdfast.cli.framework.options import Json
 from holdfast.cli.output.printing import note, print_json, say
 from holdfast.common.portability import require_broker_system
+from holdfast.errors import DataDirectoryError, StorageError, StorageFullError
 from holdfast.text.sizes import human_bytes
 
 
@@ -27,7 +28,6 @@ def vacuum(
     require_broker_system("a vacuum")
     from holdfast.cli.output.progress import ProgressBar
     from holdfast.cluster.erasure import vacuum as copying
-    from holdfast.errors import DataDirectoryError, StorageError, StorageFullError
     from holdfast.storage.damage import DamagedRowError
     from holdfast.storage.data_directory import check_tidy, disk_bytes
     from holdfast.storage.identity import open_existing

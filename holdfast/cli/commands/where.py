@@ -11,7 +11,8 @@ import typer
 from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import attributes, shown_time
+from holdfast.cli.output.printing import attributes, note, print_json, print_table, say, shown_time
+from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
 from holdfast.text.places import Place, format_place, parse_place
 
 if TYPE_CHECKING:
@@ -71,7 +72,6 @@ def where(
     """
     from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.printing import note, print_json
 
     searches = sum(each is not None for each in (key, trace, idempotency_key))
     if searches > 1 or (searches and (len(words) > 1 or "@" in words[0])):
@@ -114,8 +114,6 @@ async def _with_copies(
     bus: holdfast.Client, events: list[holdfast.FoundRecord], timeout: float
 ) -> list[holdfast.FoundRecord]:
     """List events, their redriven and routed copies, and the copies of these."""
-    from holdfast.errors import PermissionDeniedError, UnauthenticatedError
-
     found = list(events)
     seen = {(each.topic, each.partition, each.offset) for each in found}
     for event in found:  # grows meanwhile
@@ -130,7 +128,6 @@ async def _with_copies(
 
 
 async def _read_event(bus: holdfast.Client, found: holdfast.FoundRecord, timeout: float) -> Event:
-    from holdfast.errors import HoldfastError
     from holdfast.operations.records import last_errors, read_one
 
     errors = await last_errors(bus, found, timeout)
@@ -143,7 +140,6 @@ async def _read_event(bus: holdfast.Client, found: holdfast.FoundRecord, timeout
 
 
 def _show(event: Event) -> None:
-    from holdfast.cli.output.printing import print_table, say
     from holdfast.text.plain_text import preview
 
     found, record, errors = event
