@@ -1,1 +1,1 @@
-"""Consensus, the deterministic state machine and delivery."""
+"""Implements consensus, the deterministic state machine and delivery."""

@@ -1,4 +1,4 @@
-"""Typed events of the engine, for telemetry. Emitted only when a sink is given.
+"""Defines the engine's events for telemetry. They are emitted only if a sink is given.
 
 Durations are seconds of the engine's clock, sizes are bytes.
 """
@@ -150,7 +150,7 @@ class StorageFull:
 
 @dataclass(frozen=True, slots=True)
 class LogTruncated:
-    """Uncommitted entries of a deposed leader were replaced."""
+    """Reports that uncommitted entries of a deposed leader were replaced."""
 
     from_index: int
     last_index: int

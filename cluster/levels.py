@@ -1,4 +1,4 @@
-"""Feature levels: by which rules the entries of the log are applied.
+"""Defines the feature levels, which say by which rules the log's entries are applied.
 
 Brokers of neighbouring releases replicate one log, and each of them must get the same state from each
 entry. So the log itself says which rules hold: those of level 1, until a configuration entry raises the

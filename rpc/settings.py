@@ -1,4 +1,4 @@
-"""Settings of a broker: frozen, validated, unknown keys refused.
+"""Declares and validates the settings of a broker. They are frozen, and unknown keys are refused.
 
 Sources, later ones win: defaults, a TOML file, ``HOLDFAST_*`` environment
 variables, overrides (the command line). In the environment a section's key is
@@ -327,7 +327,7 @@ def load(
     env: Mapping[str, str] | None = None,
     overrides: Mapping[str, Any] | None = None,
 ) -> Settings:
-    """Settings from a TOML file, the environment and overrides.
+    """Load the settings from a TOML file, the environment and overrides.
 
     Args:
         file: a TOML file; ``HOLDFAST_CONFIG`` names one when this is None.
@@ -351,7 +351,7 @@ def load(
 
 
 def make(values: Mapping[str, Any] | None = None, /, **more: Any) -> Settings:
-    """Validated settings from plain values.
+    """Make validated settings from plain values.
 
     Raises:
         ConfigurationError: as ``load``.

@@ -1,1 +1,1 @@
-"""Durable storage: LMDB behind a small port, and the tables built on it."""
+"""Stores data durably: LMDB behind a small port, and the tables built on it."""

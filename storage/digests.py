@@ -1,4 +1,4 @@
-"""Digests of partitions, checked although retention has removed their first batches.
+"""Checks the digests of partitions, even if retention has removed their first batches.
 
 A partition's digest chains every batch that was ever appended (``partitions.next_digest``). From the
 second feature level on an index row holds the digest before its batch, so that the chain can be taken up

@@ -68,7 +68,7 @@ def _empty() -> _Tables:
 
 
 class _View(Reader):
-    """Reading, common to snapshots and the writer."""
+    """Implements the reads that snapshots and the writer share."""
 
     __slots__ = ("_tables",)
 
@@ -125,7 +125,7 @@ class _View(Reader):
 
 
 class _Snapshot:
-    """Context manager of one read; pins the tables it sees."""
+    """Pins the tables that one read sees, for the length of a ``with`` block."""
 
     __slots__ = ("_store", "_tables")
 
@@ -419,7 +419,7 @@ class MemoryStore:
 
 
 class _StagedMemory:
-    """Fresh content of a MemoryStore; see ``port.Staged``."""
+    """Holds the new content of a MemoryStore. See ``port.Staged``."""
 
     def __init__(self, store: MemoryStore, fresh: MemoryStore) -> None:
         self._store = store

@@ -1,4 +1,4 @@
-"""Digests of partitions: equal on replicas that agree (GetDigest)."""
+"""Answers GetDigest with the digests of partitions, which are equal on replicas that agree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Typed events of the state machine, for telemetry; every replica emits them."""
+"""Defines the state machine's events for telemetry. Every replica emits them."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class GroupDeleted:
 
 @dataclass(frozen=True, slots=True)
 class PartitionTrimmed:
-    """Whole batches below ``start_offset`` are gone."""
+    """Reports that the whole batches below ``start_offset`` were removed."""
 
     topic_id: int
     partition: int

@@ -1,4 +1,4 @@
-"""TrimOp and ExpireProducersOp, and the deletion of what a deleted topic held.
+"""Applies TrimOp and ExpireProducersOp, and removes the data of deleted topics.
 
 All in bounded steps: an entry that deleted millions of rows would stop the
 engine for seconds. The leader proposes the next step as long as one is needed

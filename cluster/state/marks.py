@@ -1,4 +1,4 @@
-"""Idempotency keys: what was stored under one, for as long as its topic says.
+"""Remembers which record was stored under an idempotency key, for as long as its topic says.
 
 A record's key comes as a digest of 16 bytes, beside its batch. All of an
 append's digests are looked up before anything is written; if one of them is

@@ -1,4 +1,4 @@
-"""CommitOffsetsOp: a group's offsets, all or none."""
+"""Applies CommitOffsetsOp, which stores all of a group's offsets or none."""
 
 from __future__ import annotations
 

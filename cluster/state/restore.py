@@ -1,4 +1,4 @@
-"""RestoreOp: parked records are due again, or settled."""
+"""Applies RestoreOp, which makes parked records due again or settles them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SweepOp: rows of groups in topics that are gone.
+"""Applies SweepOp, which removes the rows that groups have in deleted topics.
 
 Ids of topics are never given out again, so such rows mean nothing; they only
 take room. A sweep goes over the groups' tables one after the other, in bounded

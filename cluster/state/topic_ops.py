@@ -1,4 +1,4 @@
-"""CreateTopicOp, UpdateTopicOp, DeleteTopicOp."""
+"""Applies CreateTopicOp, UpdateTopicOp and DeleteTopicOp."""
 
 from __future__ import annotations
 

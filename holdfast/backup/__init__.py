@@ -1,4 +1,4 @@
-"""Backups: what is in one, whether it is whole, and how to get data back from it.
+"""Lists, checks and restores backups.
 
 ::
 

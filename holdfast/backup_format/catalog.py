@@ -341,7 +341,7 @@ class Catalog:
         return ordered(segment for name, segment in segments.items() if name in self.names)
 
     def missing(self) -> list[File]:
-        """Files that points name and that are not there."""
+        """Return the files that points name but the target lacks."""
         files = (file for point in self.points for file in (*point.tables, *point.log))
         return [file for file in files if file.name not in self.names]
 
@@ -440,7 +440,7 @@ def _erasure_name(number: int) -> str:
 
 
 def ordered(segments: Iterable[Segment]) -> list[Segment]:
-    """Segments by their first entry."""
+    """Sort segments by their first entry."""
     return sorted(segments, key=lambda segment: (segment.first, segment.last))
 
 

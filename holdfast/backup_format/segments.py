@@ -1,4 +1,4 @@
-"""Files of a backup: log entries, and pieces of tables, compressed with zstd.
+"""Writes and reads a backup's files, which hold log entries or pieces of tables, compressed with zstd.
 
 A file of log entries holds one after the other::
 

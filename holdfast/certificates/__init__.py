@@ -1,4 +1,4 @@
-"""Certificates of a cluster: an authority of its own, and what is wrong with any certificate.
+"""Issues a cluster's certificates from an authority of its own, and finds the faults of any certificate.
 
 Importing it takes `cryptography` along, so commands do it when they need it. Tests make theirs so::
 

@@ -1,4 +1,4 @@
-"""Files of certificates and keys: whole or not there, and keys for their owner alone."""
+"""Writes certificates and keys atomically. Only its owner can read a key."""
 
 from __future__ import annotations
 

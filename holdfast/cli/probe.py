@@ -1,4 +1,4 @@
-"""Asking one broker how it is, without a client: for `up` and for the containers' health checks.
+"""Asks one broker for its state without a client, for `up` and for the health checks of containers.
 
 ``python -m holdfast.cli.probe HOST:PORT [liveness|readiness]`` exits 0 when the broker passes that check;
 without a name, when it knows a leader. It runs beside the broker: where the broker's settings close the plain
@@ -20,7 +20,7 @@ _PROBE_SECONDS = 3.0
 
 
 def leader_of(address: str, timeout: float, certificate: Path | None = None) -> str | None:
-    """Node id of the leader a broker knows; None when it knows none or does not answer in time.
+    """Return the leader that a broker knows, or None if it knows none or does not answer in time.
 
     Args:
         certificate: folder with the caller's ca.crt, tls.crt and tls.key; None: plain text.

@@ -1,4 +1,4 @@
-"""Publishing in order, so that one number says how far it has come.
+"""Publishes in order, so that one number says how many records are stored.
 
 ``Client.publish`` has many batches under way: after a refusal, records behind
 the refused one are stored. Here it is one request at a time, which brokers store

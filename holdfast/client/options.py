@@ -1,4 +1,4 @@
-"""Settings of a client."""
+"""Defines the settings of a client."""
 
 from __future__ import annotations
 

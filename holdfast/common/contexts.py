@@ -1,4 +1,4 @@
-"""Clusters that a person has named: a file in the user's configuration folder. It names files of secrets."""
+"""Keeps a user's named clusters in a configuration file. The file holds the paths of secrets, not secrets."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _KEPT = ("endpoints", "ca", "cert", "key", "token_file")
 
 @dataclass(slots=True)
 class Contexts:
-    """Clusters by name.
+    """Holds the named clusters, and says which one is in use.
 
     Attributes:
         current: the one that is in use; empty: none.

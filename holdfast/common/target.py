@@ -19,7 +19,7 @@ _IDENTITY = ("cert", "key", "token", "token_file")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """Addresses, authority and identity, as far as they are known.
+    """Holds a cluster's addresses, its authority and the caller's credentials, as far as they are known.
 
     Attributes:
         endpoints: ``host:port``, several with commas or as a sequence.

@@ -1,4 +1,4 @@
-"""Tokens by which callers prove who they are: ``hft_<id>_<secret>``.
+"""Makes and parses the tokens by which callers prove who they are: ``hft_<id>_<secret>``.
 
 Brokers keep the secret's hash. It has 256 random bits, so that a plain hash cannot be turned back.
 """

@@ -1,4 +1,4 @@
-"""W3C trace context as records carry it in their headers, read without OpenTelemetry."""
+"""Reads the W3C trace context from a record's headers, without OpenTelemetry."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Databases of users: what inbox and outbox need to know of their connections. Not public."""
+"""Checks users' database connections for the inbox and the outbox. This package is not public."""

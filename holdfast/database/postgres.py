@@ -1,4 +1,4 @@
-"""Connections of psycopg 3, imported on use: whoever hands over a connection has it."""
+"""Checks connections of psycopg 3. The library is imported on first use, because it is optional."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def check_transaction_async(connection: Async) -> None:
 
 
 def _status_is_open(connection: Sync | Async) -> bool:
-    """Within a pipeline nobody knows whether there is a transaction while statements are under way."""
+    """Tell whether the transaction's status is unknown, because a pipeline has statements under way."""
     from psycopg.pq import TransactionStatus  # noqa: PLC0415
 
     return connection.autocommit and connection.info.transaction_status == TransactionStatus.ACTIVE

@@ -1,4 +1,4 @@
-"""Sessions and connections of SQLAlchemy 2, imported on use: whoever hands over a session has it."""
+"""Checks sessions and connections of SQLAlchemy 2. The optional library is imported on first use."""
 
 from __future__ import annotations
 

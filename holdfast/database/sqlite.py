@@ -1,4 +1,4 @@
-"""Connections of sqlite3."""
+"""Checks connections of sqlite3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Statements here have parameters as ``:name``; drivers want their own."""
+"""Rewrites the ``:name`` parameters of statements into the style that a driver needs."""
 
 from __future__ import annotations
 

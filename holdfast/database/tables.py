@@ -1,4 +1,4 @@
-"""Making a table where others may be doing the same."""
+"""Creates a table safely while other processes may do the same."""
 
 from __future__ import annotations
 

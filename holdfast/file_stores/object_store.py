@@ -1,4 +1,4 @@
-"""Backups in an object store: S3 and what speaks its protocol, Google Cloud Storage, Azure.
+"""Keeps backups in an object store: S3 or a compatible store, Google Cloud Storage, or Azure.
 
 Credentials, region and endpoint come from the environment, under the names that the store's own tools use
 (``AWS_ACCESS_KEY_ID``, ``AWS_REGION``, ``AWS_ENDPOINT`` …).

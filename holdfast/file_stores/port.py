@@ -52,7 +52,7 @@ class Target(Protocol):
         ...
 
     def writing(self) -> AbstractContextManager[bool]:
-        """Around a backup; true where no other one can run at the same time.
+        """Return a context for one backup. It yields true if no other backup can run at the same time.
 
         Raises:
             FailedPreconditionError: another one is running, or the target is known to hold other files.

@@ -1,4 +1,4 @@
-"""Effects in a database, exactly once: the mark of a record that was handled commits with its effect.
+"""Applies effects in a database exactly once, by committing a record's mark together with its effect.
 
 ::
 

@@ -174,7 +174,7 @@ class Marks:
     def pruned(
         self, floors: Mapping[tuple[str, int], int], keep: Duration | None
     ) -> Iterator[dict[str, Any]]:
-        """Parameters of the deletions below a group's offsets.
+        """Return the parameters of the statements that delete the marks below a group's offsets.
 
         Raises:
             InvalidArgumentError: the time is out of range.

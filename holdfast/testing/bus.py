@@ -1,4 +1,4 @@
-"""Handlers in memory and in virtual time.
+"""Runs handlers in memory and in virtual time.
 
 Messages between members and the broker are exchanged in turns. Between two turns the event loop runs until
 nobody who was woken is still on the way. Real time decides one thing only: a call that is under way may wait

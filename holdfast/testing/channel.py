@@ -1,4 +1,4 @@
-"""gRPC without a server: a client's channel whose calls go straight to the handlers of a broker."""
+"""Gives a client a gRPC channel whose calls go straight to a broker's handlers, without a server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Time that passes when a test says so."""
+"""Keeps a time that passes only when a test advances it."""
 
 from __future__ import annotations
 

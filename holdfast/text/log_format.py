@@ -13,7 +13,7 @@ _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", 
 
 
 class JsonFormatter(logging.Formatter):
-    """Time, level, logger, message, node, and whatever ``extra`` held."""
+    """Formats a log record as JSON: time, level, logger, message, node, and the fields of ``extra``."""
 
     def __init__(self, node_id: str | None = None) -> None:
         super().__init__()
@@ -35,7 +35,7 @@ class JsonFormatter(logging.Formatter):
 
 
 class TextFormatter(logging.Formatter):
-    """Time, level, logger and message; text of others cannot write lines, or command a terminal."""
+    """Formats a log record as text. A message cannot forge further lines, or control a terminal."""
 
     def __init__(self) -> None:
         super().__init__("%(asctime)s %(levelname)-7s %(name)s: %(message)s")

@@ -1,4 +1,4 @@
-"""Text of others on a terminal and in a log."""
+"""Escapes users' text for a terminal or a log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files and pipes as lines of UTF-8, whatever program has written them.
+"""Reads files and pipes as lines of UTF-8, whichever program has written them.
 
 Byte-order marks, UTF-16, gzip and the line ends of other systems are dealt with
 here, so that no format has to know of them. Nothing is read ahead: a line that

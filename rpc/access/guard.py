@@ -57,7 +57,7 @@ class Guard(Handler):
         self._handlers.extend(handlers)
 
     def add_registered_method_handlers(self, service: str, methods: object) -> None:
-        """Generated code tells the same handlers a second time."""
+        """Ignore this call, by which generated code registers the same handlers a second time."""
 
     def service(self, details: grpc.HandlerCallDetails) -> Method | None:
         """Find the method of a call; None: there is none."""

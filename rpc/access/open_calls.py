@@ -58,7 +58,7 @@ class OpenCalls:
 
     @contextmanager
     def watch(self, context: Context) -> Iterator[None]:
-        """Around the serving of a call: it is ended when its caller loses what it needs for it."""
+        """Watch a call while the block runs, and end the call if its caller loses a permission."""
         held = Held()
         HELD.set(held)
         shown = None if self._certificates is None else self._certificates.shown(context.auth_context())

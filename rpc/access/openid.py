@@ -1,4 +1,4 @@
-"""Tokens of an OpenID Connect issuer: a company's own accounts as callers."""
+"""Accepts the tokens of an OpenID Connect issuer, so that a company's own accounts can be callers."""
 
 from __future__ import annotations
 

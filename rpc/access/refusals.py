@@ -1,4 +1,4 @@
-"""Refused callers in the log and in a metric: a program that tries again and again fills neither."""
+"""Logs and counts refused callers, so that a program that keeps retrying floods neither log nor metric."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tokens that callers show: whose they are, and whether they still count."""
+"""Finds the owner of a caller's token, and checks that the token is still valid."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""File descriptors: as many as the system allows, of which some are kept for the broker's own files."""
+"""Uses as many file descriptors as the system allows, and reserves some for the broker's own files."""
 
 from __future__ import annotations
 

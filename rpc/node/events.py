@@ -1,4 +1,4 @@
-"""Typed events of the services, for telemetry. Emitted only when a sink is given."""
+"""Defines the services' events for telemetry. They are emitted only if a sink is given."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class TransactHandled:
 
 @dataclass(frozen=True, slots=True)
 class DeadLettersTaken:
-    """Dead letters of a topic were taken off the list."""
+    """Reports that dead letters of a topic were taken off the list."""
 
     topic: str
     how: Literal["redriven", "discarded"]

@@ -1,4 +1,4 @@
-"""Status calls that wait for the next leader, so that idle clients need not ask again and again."""
+"""Lets status calls wait for the next leader, so that idle clients need not poll."""
 
 from __future__ import annotations
 

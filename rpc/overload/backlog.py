@@ -1,4 +1,4 @@
-"""Consumers push back: how much a publish is held up by groups that are behind in its topic.
+"""Decides how long a publish is held up by the groups that are behind in its topic.
 
 The lag of a group follows from replicated rows. So each broker judges by itself what it is asked to publish,
 and a new leader knows as much as the old one. What a broker does not know holds nobody up.

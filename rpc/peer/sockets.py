@@ -1,4 +1,4 @@
-"""Sockets for links between brokers: where they listen and dial, and how they are tuned."""
+"""Opens and tunes the sockets for links between brokers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS for links between brokers: what certificates say, and a socket that encrypts.
+"""Encrypts the links between brokers, and reads the names in their certificates.
 
 ``ssl.SSLSocket`` writes and reads without a copy of its own, and gives up the interpreter once a call.
 ``ssl.SSLObject`` with buffers in memory takes a tenth more processor time, and gives it up twice.

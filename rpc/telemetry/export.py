@@ -193,7 +193,7 @@ def start(
     version: str,
     span_exporter: SpanExporter | None = None,
 ) -> Telemetry | None:
-    """Telemetry as configured; None when it is off.
+    """Start telemetry as the settings say, or return None if it is off.
 
     Args:
         span_exporter: takes the spans instead of OTLP (tests).

@@ -1,4 +1,4 @@
-"""Lags, members and dead letters of groups at the moment of a scrape."""
+"""Reads the lags, members and dead letters of groups for a scrape."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ class LagGauges:
     def _dead(
         self, reader: Reader, lags: LagReader, names: Sequence[str]
     ) -> tuple[tuple[DeadLetters, ...], int]:
-        """Dead letters that wait, by topic; and how many topics are left out."""
+        """Return the waiting dead letters by topic, and the number of topics that are left out."""
         known = self._names.known
         if len(self._dead_of) > len(known) or not self._dead_of.keys() <= known:
             self._dead_of = {name: topic for name, topic in self._dead_of.items() if name in known}

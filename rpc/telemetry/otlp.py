@@ -1,4 +1,4 @@
-"""Metrics for a collector: the same series as the Prometheus text has, sent by OTLP.
+"""Sends the series of the Prometheus page to a collector, by OTLP.
 
 The OpenTelemetry SDK would keep a second account of everything, and each series until the process ends.
 """

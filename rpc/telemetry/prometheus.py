@@ -1,4 +1,4 @@
-"""Counters and histograms, and their Prometheus text, for brokers with thousands of groups and topics.
+"""Keeps counters and histograms with their Prometheus text, for thousands of groups and topics.
 
 The OpenTelemetry SDK keeps every series until the process ends, and takes ten
 times as long to write them. ``Instruments`` has the calls of its ``Meter``
@@ -76,7 +76,7 @@ class _Series:
 
 
 class Instrument:
-    """Series by the values of their labels. Every call names the same labels, in the same order.
+    """Keeps one series for each set of label values. Every call names the same labels in the same order.
 
     Attributes:
         source: the name and ``unit`` that it was made with; ``name`` is Prometheus'.
@@ -171,7 +171,7 @@ class Counter(Instrument):
 
 
 class Histogram(Instrument):
-    """Measurements, by size."""
+    """Counts measurements in buckets by their size."""
 
     kind = "histogram"
 
@@ -196,7 +196,7 @@ class Histogram(Instrument):
 
 
 class Instruments:
-    """Counters and histograms, made as by a ``Meter``."""
+    """Creates counters and histograms, as OpenTelemetry's ``Meter`` does."""
 
     def __init__(self) -> None:
         self._all: list[Instrument] = []

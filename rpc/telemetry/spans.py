@@ -1,4 +1,4 @@
-"""Events to spans, made after the fact from measured durations.
+"""Makes spans afterwards, from the durations that events report.
 
 What happens to a record of a sampled trace is a span in that trace, as a child of
 the span that published it: its publish, its death, its redrive. A log entry serves

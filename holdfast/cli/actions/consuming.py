@@ -1,4 +1,4 @@
-"""Printing a group's records, and saying that they are done with."""
+"""Prints a group's records, and acknowledges them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class MemberRequest:
 
     @property
     def given(self) -> bool:
-        """Anything was."""
+        """Tell whether any of the options was given."""
         return self != MemberRequest()
 
 

@@ -1,4 +1,4 @@
-"""Printing dead letters, and what became of them."""
+"""Prints dead letters, and the results of redriving or discarding them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Publishing a stream of events in order, with a summary, or a way to go on after a failure."""
+"""Publishes events in order, and prints a summary. After a failure, it says how to continue."""
 
 from __future__ import annotations
 

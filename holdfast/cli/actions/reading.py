@@ -1,4 +1,4 @@
-"""Printing records as they are read."""
+"""Prints records as they are read."""
 
 from __future__ import annotations
 

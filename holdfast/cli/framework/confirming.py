@@ -1,4 +1,4 @@
-"""Asking before something is lost."""
+"""Asks for confirmation before a command destroys something."""
 
 from __future__ import annotations
 

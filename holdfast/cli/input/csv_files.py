@@ -1,4 +1,4 @@
-"""Tables as spreadsheets and databases write them: the separator is found, everything doubtful is refused."""
+"""Reads CSV as spreadsheets and databases write it. It finds the separator, and refuses doubtful input."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def parse_separator(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """Column names, and the rows that hold something with the line where each begins."""
+    """Holds the column names, and each row that is not empty with the number of its first line."""
 
     columns: list[str]
     rows: Iterator[tuple[int, list[str]]]

@@ -1,4 +1,4 @@
-"""Records to be published, and the fields of an input that their keys and times come from."""
+"""Defines the records to publish, and takes their keys and times from the fields of an input."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Fields:
 
 
 def constants(fields: Fields) -> tuple[bytes | None, int | None]:
-    """Key and time of all events, where they are no fields.
+    """Return the key and the time that all events share, for an input that has no fields.
 
     Raises:
         InvalidArgumentError: the time is none.

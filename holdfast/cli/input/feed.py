@@ -1,4 +1,4 @@
-"""Events from a blocking source, handed to the event loop as they come.
+"""Hands the events of a blocking source to the event loop as they come.
 
 A reader on a thread of its own lets `tail -f file | holdfast publish topic -`
 publish each line at once, while a fast source arrives in large portions.

@@ -1,4 +1,4 @@
-"""Events from arguments, lines, NDJSON, CSV and exports.
+"""Reads events from arguments, lines, NDJSON and CSV.
 
 Everything is read as it is needed: the size of a file does not matter.
 """
@@ -75,7 +75,7 @@ def from_stream(
     advance: Callable[[int], None] = lambda _count: None,
     how: Reading | None = None,
 ) -> Iterator[Event]:
-    """Events of an open file or pipe; ``advance`` is told the bytes read.
+    """Yield the events of an open file or pipe. ``advance`` is called with the number of bytes read.
 
     Raises:
         InvalidArgumentError: a line that cannot be read; the message names it.

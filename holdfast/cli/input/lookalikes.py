@@ -1,4 +1,4 @@
-"""Lines that look like records of another format, where none was given."""
+"""Notices lines that look like CSV or JSON when the user has named no format."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates and settings of three local brokers that take nobody unknown."""
+"""Provides the certificates and settings with which three local brokers refuse unknown callers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LocalSecurity:
         CertificateDirectory(self._directory).complete(dict.fromkeys(node_ids, ()), [ADMIN])
 
     def settings(self, node_id: str) -> list[str]:
-        """Settings of one of the brokers, as `holdfast serve --set` takes them."""
+        """Return the settings of one broker, as `holdfast serve --set` takes them."""
         folder = self._directory / "brokers" / node_id
         return [
             f"tls.cert={folder / files.CERT}",

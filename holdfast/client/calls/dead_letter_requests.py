@@ -1,4 +1,4 @@
-"""Dead letters: what groups gave up, listed, published again, or let go of."""
+"""Sends the requests that list, redrive and discard dead letters."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 
 class RangeSet:
-    """Offsets as disjoint, ascending, non-adjacent ranges, inclusive on both sides."""
+    """Holds offsets as ascending ranges that do not touch each other. Both ends are inclusive."""
 
     __slots__ = ("_firsts", "_lasts")
 

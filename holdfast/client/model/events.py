@@ -34,7 +34,7 @@ class AckRefused:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """Offsets of the group that are now durable on a majority, by (topic, partition)."""
+    """Reports the group's offsets that are now durable on a majority, by (topic, partition)."""
 
     offsets: dict[tuple[str, int], int]
 

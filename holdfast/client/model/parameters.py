@@ -1,4 +1,4 @@
-"""Functions that take what others take: written down once, known to type checkers, editors and ``help()``."""
+"""Gives a function the parameters of another one, for type checkers, editors and ``help()``."""
 
 from __future__ import annotations
 

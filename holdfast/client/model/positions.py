@@ -1,4 +1,4 @@
-"""Places in a topic as callers write them, and as the wire has them."""
+"""Converts places in a topic from the forms that callers write to their form on the wire."""
 
 from __future__ import annotations
 

@@ -320,7 +320,7 @@ class Batch:
 
     @property
     def last_offset(self) -> int:
-        """Offset of the last of these records, itself included."""
+        """Return the offset of the last record."""
         return self.offsets[-1]
 
     @property
@@ -343,7 +343,7 @@ class Batch:
 
     @property
     def timestamps_us(self) -> list[int]:
-        """Event times, microseconds since the Unix epoch."""
+        """Return the event time of each record, in microseconds since the Unix epoch."""
         return self._picked(self._columns.timestamps_us)
 
     @property
@@ -434,7 +434,7 @@ def select_copies(batch: Batch, keeps: Callable[[Headers], bool]) -> Batch:
 
 @dataclass(frozen=True, slots=True)
 class PartitionInfo:
-    """Offsets run from ``start_offset`` up to, not including, ``end_offset``.
+    """Describes a partition. Its offsets run from ``start_offset`` up to, not including, ``end_offset``.
 
     Attributes:
         removed: the offsets in that range whose records were compacted away or erased.
@@ -556,7 +556,7 @@ class ClusterInfo:
 
 @dataclass(frozen=True, slots=True)
 class PartitionDigest:
-    """Equal on replicas that agree on all records of the partition.
+    """Holds a partition's digest, which is equal on replicas that agree on all its records.
 
     Attributes:
         digest_before: as it was before the batch at ``start_offset``; empty: not known.

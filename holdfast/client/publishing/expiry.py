@@ -1,4 +1,4 @@
-"""Deadlines of single publishes that are shorter than their batch's."""
+"""Enforces the deadline of a single publish if it is earlier than that of its batch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Publishing with idempotency keys: a call at a time per topic and priority, repeated until it is answered.
+"""Publishes with idempotency keys. Each topic and priority has one call, repeated until it is answered.
 
 The key makes a repeat harmless, whoever sends it: there is no producer id, no
 sequence and no epoch, and a program that starts again may repeat what it was at.

@@ -1,4 +1,4 @@
-"""Transactions: records published and consumed ones settled, all or nothing."""
+"""Publishes records and settles consumed ones in a transaction: all of them, or none."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class Leaseholder(Consumer, Protocol):
         ...
 
     def lease(self, record: Record) -> tuple[int, int] | None:
-        """Slot and lease under which the record is this member's; None: it is not."""
+        """Return the slot and the lease under which this member holds a record, or None if it does not."""
         ...
 
     def release(self, record: Record) -> object:

@@ -1,4 +1,4 @@
-"""Holdfast errors from what gRPC and brokers report."""
+"""Converts the failures that gRPC and brokers report to Holdfast's errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Responses with stored batches, taken apart without copying these: protobuf would, three times over."""
+"""Parses responses without copying their stored batches, which protobuf would copy three times."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backup: this replica's state at one log index as a stream, made while the broker serves.
+"""Streams this replica's state at one log index for a backup, while the broker keeps serving.
 
 Log entries never change and are most of it, so they go first, each piece from a short read. Only then is the
 state read, from one transaction that stays open until its tables are sent: these refer to entries that were
@@ -300,7 +300,7 @@ class _State:
 
     @contextmanager
     def watched(self) -> Iterator[None]:
-        """Around the ``yield`` that sends a part: nobody who does not read keeps the transaction open."""
+        """Watch the sending of a part, so that a stalled caller cannot keep the transaction open."""
         timer = self._loop.call_later(_STALLED_S, self.close)
         try:
             yield

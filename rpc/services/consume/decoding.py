@@ -1,4 +1,4 @@
-"""Stored batches as plain records, for clients that ask for them."""
+"""Decodes stored batches into plain records, for the clients that ask for them."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ class ReplayService(Service):
 
     @call("EventBus/Replay", on_topic("consume"))
     async def replay(self, request: bus_pb2.ReplayRequest, context: Context) -> AsyncIterator[bytes]:
-        """Serialised ReplayResponses.
+        """Yield the serialised ReplayResponses of one replay.
 
         The first one comes at once and says where each partition starts, even
         when there is nothing to read yet; the last one of a replay that ends

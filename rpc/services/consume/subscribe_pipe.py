@@ -19,7 +19,7 @@ _SERVICE = bus_pb2.DESCRIPTOR.services_by_name["EventBus"].full_name
 
 
 class LeaderPipe:
-    """Subscriptions that are piped to leaders.
+    """Pipes subscriptions to the leader.
 
     Args:
         node_id: this node.

@@ -151,7 +151,7 @@ class _Page:
         self._newest = max(self._newest, lag.last_append_us)
 
     def end(self, now_us: int, following: _Cursor | None) -> groups_pb2.GetLagResponse:
-        """Ages are as of the time along the log, or of the newest record counted if that is later."""
+        """Finish the page. Ages count up to the log's time, or to the newest record if that is later."""
         answer = self.answer
         answer.as_of_us = max(now_us, self._newest)
         for lag in answer.lags:

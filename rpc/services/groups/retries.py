@@ -196,7 +196,7 @@ def hide_errors(retry: groups_pb2.Retry) -> None:
 
 
 def _runs(offsets: list[int]) -> list[int]:
-    """Ascending offsets as gaps and lengths, from the first one on."""
+    """Encode ascending offsets as gaps and lengths, beginning at the first offset."""
     runs: list[int] = []
     end = offsets[0]
     for offset in offsets:
