@@ -1007,7 +1007,7 @@ class BlockingCalls:
         on_missed: Callable[[int], object] | None = None,
         join: bool = False,
     ) -> Iterator[Batch]:
-        """Like ``replay``, batch by batch and column by column: several times faster.
+        """Read like ``replay``, but in batches of columns, which is several times faster.
 
         ``on_caught_up`` is called once everything that was in the log at the
         time of the call has been read; a following replay then waits for more.
