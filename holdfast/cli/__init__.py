@@ -27,9 +27,14 @@ def main() -> None:
     # where a script has what it runs in the background ignore it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    if sys.argv[1:2] == ["serve"]:
+        # The broker handles the signal itself before it opens its data. Until then it has nothing to close.
+        signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     gc.set_threshold(_YOUNG_OBJECTS)
-    from holdfast.cli.run import run
-
+    try:
+        from holdfast.cli.run import run
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
     status = run(sys.argv[1:])
     # Otherwise the interpreter spends a sixth of a short command's time collecting garbage at its exit.
     gc.freeze()

@@ -6,7 +6,6 @@ Exit codes: 0 done; 1 failed, with the reason on standard error; 2 wrong usage;
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Sequence
@@ -22,10 +21,9 @@ from holdfast.cli.framework.context_option import with_context
 from holdfast.cli.framework.help_pages import use_help_pages
 from holdfast.cli.framework.repeated_options import warn_of_repeats
 from holdfast.cli.framework.synonyms import add_synonyms
-from holdfast.cli.output.printing import note
+from holdfast.cli.output.printing import note, report
 from holdfast.errors import FailedPreconditionError, HoldfastError, InternalError
 from holdfast.integrations.extras import MissingExtraError
-from holdfast.text.plain_text import plain
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
 
@@ -99,31 +97,6 @@ def _reader_left() -> int:
     # The interpreter flushes once more when it ends.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     return 0
-
-
-def report(error: HoldfastError, *, as_json: bool) -> None:
-    """Print an error to standard error: a line, or a JSON object."""
-    if as_json:
-        body = {
-            "reason": error.reason,
-            "message": str(error),
-            "retriable": error.retriable,
-            "metadata": error.metadata,
-        }
-        print(json.dumps({"error": body}), file=sys.stderr)
-        return
-    if "problems" in error.metadata:
-        print(plain(f"{error}\nholdfast: nothing was changed", keep="\n"), file=sys.stderr)
-        return
-    hint = " (a retry may succeed)" if error.retriable else ""
-    # The message about a mistake in a condition ends with two lines that point at the mistake.
-    message, *pointer = str(error).rsplit("\n", 2 if "column" in error.metadata else 0)
-    text = " ".join(message.split())
-    if progress := error.metadata.get("progress"):
-        note(f"holdfast: {progress}")
-    note(f"holdfast: {text}{hint} [{error.reason}]")
-    for line in pointer:
-        print(plain(line), file=sys.stderr)
 
 
 def _usage(error: BaseException) -> int:

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import logging
+import os
 import sys
+from typing import TextIO
 
 from holdfast.rpc.settings import Log
 from holdfast.text.log_format import JsonFormatter, TextFormatter
+
+_PRIORITIES = {"CRITICAL": 2, "ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
 
 
 def _news(record: logging.LogRecord) -> bool:
@@ -34,9 +38,23 @@ def quiet_grpc() -> None:
     logging.getLogger("grpc._cython.cygrpc").addFilter(_GONE_READER)
 
 
+class _JournalHandler(logging.StreamHandler[TextIO]):
+    """Begins each line with its syslog priority, which systemd's journal reads and removes."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = f"<{_PRIORITIES.get(record.levelname, 6)}>"
+        return prefix + super().format(record).replace("\n", f"\n{prefix}")
+
+
+def _goes_to_journal() -> bool:
+    # The variable is inherited by processes whose output is redirected, so the stream itself is compared.
+    stream = os.fstat(2)
+    return os.environ.get("JOURNAL_STREAM") == f"{stream.st_dev}:{stream.st_ino}"
+
+
 def configure(log: Log, node_id: str) -> None:
     """Send everything to standard error; replaces what was configured before."""
-    handler = logging.StreamHandler(sys.stderr)
+    handler = _JournalHandler(sys.stderr) if _goes_to_journal() else logging.StreamHandler(sys.stderr)
     if log.format == "json":
         handler.setFormatter(JsonFormatter(node_id))
     else:

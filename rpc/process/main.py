@@ -81,15 +81,20 @@ async def _main(settings: Settings) -> bool:
     broker = Broker(settings, on_failure=on_failure)
     # Opening the data can take long. A certificate that changes meanwhile is noticed without the signal.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    await broker.start()
-    loop.add_signal_handler(signal.SIGHUP, on_hangup)
+    # A broker that is told to stop finishes its start first, so that it closes its data in good order.
     for signum in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signum, on_signal, signum.name)
+    await broker.start()
+    loop.add_signal_handler(signal.SIGHUP, on_hangup)
     collector = garbage.take_over(broker.engine.stand_still)
     broker.start_watchdog()
-    _announce(broker)
+    if not ended.done():
+        _announce(broker)
+        # This needs no leader, because the first broker of a cluster would wait for the others.
+        systemd.notify("READY=1")
     tidier = asyncio.create_task(_tidy())
     failure = await ended
+    systemd.notify("STOPPING=1")
     tidier.cancel()
     collector.cancel()
     if failure is not None:

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from holdfast.cli.output.printing import note, print_json, print_table, say
-from holdfast.cli.run import report, run
+from holdfast.cli.output.printing import note, print_json, print_table, report, say
+from holdfast.cli.run import run
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.plain_text import plain
 

@@ -103,7 +103,8 @@ def test_native_code_that_keeps_the_interpreter_lock_shows_its_stack_and_ends_th
         systemd.bind(f"{folder}/notify")
         start(1, NOTIFY_SOCKET=f"{folder}/notify", WATCHDOG_USEC="200000")
         systemd.settimeout(30)
-        assert [systemd.recv(64) for _ in range(2)] == [b"WATCHDOG=1"] * 2
+        signs = (state for state in iter(lambda: systemd.recv(64), None) if state != b"READY=1")
+        assert [next(signs), next(signs)] == [b"WATCHDOG=1"] * 2
         (tmp_path / "n1/native").touch()
         wait_for_stack(tmp_path / "n1", "most recent call first")
         systemd.settimeout(0.2)

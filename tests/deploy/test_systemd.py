@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 import configparser
+import logging
+import os
+import re
 import shutil
+import socket
 import subprocess
 import sys
+import tempfile
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast.certificates import Authority
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
+from holdfast.errors import ConfigurationError, DataDirectoryError, PortInUseError
 from holdfast.rpc import settings
+from holdfast.rpc.process import logs
 
 from .kit import ROOT, Process
 
@@ -102,3 +110,85 @@ def test_sighup_reloads_certificates_and_reports_bad_ones(tmp_path):
         assert broker.terminate(30) == 0
     finally:
         broker.kill()
+
+
+@pytest.fixture
+def notifications():
+    # The path of a socket must be short.
+    with tempfile.TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"{folder}/notify")
+        systemd.settimeout(60)
+        yield systemd
+
+
+@pytest.mark.slow
+def test_a_broker_without_a_leader_reports_that_it_serves_and_that_it_stops(tmp_path, notifications):
+    assert "\nType=notify\n" in UNIT
+    (port,) = free_ports(1, run=2)
+    env = {"NOTIFY_SOCKET": notifications.getsockname(), "HOLDFAST_AUTO_FOUND": "false"}
+    arguments = ["serve", "--data-dir", tmp_path / "data", "--listen", f"127.0.0.1:{port}"]
+    broker = Process(arguments, env, port, tmp_path / "log")
+    try:
+        broker.start()
+        assert notifications.recv(64) == b"READY=1"
+        assert broker.passes("liveness")
+        assert not broker.passes("")
+        assert broker.terminate(30) == 0
+        assert notifications.recv(64) == b"STOPPING=1"
+    finally:
+        broker.kill()
+
+
+@pytest.mark.parametrize(
+    ("error", "final"), [(ConfigurationError, True), (DataDirectoryError, True), (PortInUseError, False)]
+)
+def test_only_systemd_gets_another_status_for_a_lasting_mistake(error, final, monkeypatch, capsys):
+    monkeypatch.setattr(settings, "load", Mock(side_effect=error("the cause")))
+    unit = configparser.ConfigParser()
+    unit.read_string(UNIT)
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    assert run(["serve"]) == 1
+    # A script has inherited the variables of its own unit.
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getppid()))
+    assert run(["serve"]) == 1
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid()))
+    assert (str(run(["serve"])) in unit["Service"]["RestartPreventExitStatus"].split()) == final
+    assert capsys.readouterr().err.count("the cause") == 3
+
+
+@pytest.mark.parametrize("to_journal", [True, False])
+def test_each_line_in_the_journal_has_its_priority(to_journal, monkeypatch, capfd):
+    stream = os.fstat(2)
+    monkeypatch.setenv("JOURNAL_STREAM", f"{stream.st_dev}:{stream.st_ino if to_journal else 0}")
+    logger = logging.getLogger("holdfast")
+    for each in logger, logging.root:
+        monkeypatch.setattr(each, "level", each.level)
+    monkeypatch.setattr(logging.root, "handlers", [])
+    logs.configure(settings.Log(), "n1")
+    logger.info("serving")
+    logger.warning("slow")
+    logger.error("failed", exc_info=ValueError("the cause"))
+    prefixes = [re.match(r"(<\d>)?", line)[0] for line in capfd.readouterr().err.splitlines()]
+    assert prefixes == (["<6>", "<4>", "<3>", "<3>"] if to_journal else [""] * 4)
+
+
+SIGNAL_AT_IMPORT = """
+sys.addaudithook(lambda event, args: event == "import" and args[0] == "typer" and os.kill(os.getpid(), 15))
+"""
+SIGNAL_AT_OPENING = """
+from holdfast.rpc.process import broker
+open_store = broker.open_store
+broker.open_store = lambda *args, **options: os.kill(os.getpid(), 15) or open_store(*args, **options)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("plant", [SIGNAL_AT_IMPORT, SIGNAL_AT_OPENING], ids=["import", "opening"])
+def test_sigterm_during_the_start_is_a_clean_stop(tmp_path, plant):
+    program = f"import os, sys\n{plant}\nfrom holdfast.cli import main\nmain()"
+    command = [sys.executable, "-c", program, "serve", "--data-dir", tmp_path, "--listen", "127.0.0.1:0"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stderr
+    assert "Traceback" not in done.stderr
+    assert ("stopped" in done.stderr) == any(tmp_path.iterdir())

@@ -9,7 +9,9 @@ import typer
 
 from holdfast.cli.framework.options import Json, parse_size
 from holdfast.cli.framework.repeated_options import warn_overridden
+from holdfast.cli.output.printing import report
 from holdfast.common.portability import require_broker_system
+from holdfast.errors import ConfigurationError, DataDirectoryError
 
 
 def serve(
@@ -96,9 +98,17 @@ def serve(
     }
     overrides |= {name: value for name, value in named.items() if value is not None}
     require_broker_system("a broker")
+    from holdfast.rpc.process import systemd
     from holdfast.rpc.settings import load
 
-    settings = load(config, overrides=overrides)
-    from holdfast.rpc.process.main import run
+    try:
+        settings = load(config, overrides=overrides)
+        from holdfast.rpc.process.main import run
 
-    run(settings)
+        run(settings)
+    except (ConfigurationError, DataDirectoryError) as error:
+        # Another start would fail too. Only systemd is told so, because scripts expect status 1.
+        if not systemd.is_supervised():
+            raise
+        report(error, as_json=as_json)
+        raise typer.Exit(systemd.MISCONFIGURED) from None

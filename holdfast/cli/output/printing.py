@@ -17,6 +17,7 @@ from typing import Any, TextIO
 import typer
 
 from holdfast.cli.output.layout import table_lines, width_of, wrap
+from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
 from holdfast.text.time_text import epoch_us, format_time
 
@@ -87,6 +88,31 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Non
 def note(text: str) -> None:
     """Print a line for the user on standard error."""
     print(_wrapped(text, sys.stderr), file=sys.stderr, flush=True)
+
+
+def report(error: HoldfastError, *, as_json: bool) -> None:
+    """Print an error to standard error: a line, or a JSON object."""
+    if as_json:
+        body = {
+            "reason": error.reason,
+            "message": str(error),
+            "retriable": error.retriable,
+            "metadata": error.metadata,
+        }
+        print(json.dumps({"error": body}), file=sys.stderr)
+        return
+    if "problems" in error.metadata:
+        print(plain(f"{error}\nholdfast: nothing was changed", keep="\n"), file=sys.stderr)
+        return
+    hint = " (a retry may succeed)" if error.retriable else ""
+    # The message about a mistake in a condition ends with two lines that point at the mistake.
+    message, *pointer = str(error).rsplit("\n", 2 if "column" in error.metadata else 0)
+    text = " ".join(message.split())
+    if progress := error.metadata.get("progress"):
+        note(f"holdfast: {progress}")
+    note(f"holdfast: {text}{hint} [{error.reason}]")
+    for line in pointer:
+        print(plain(line), file=sys.stderr)
 
 
 def text_or_base64(name: str, data: bytes | None) -> dict[str, str | None]:
