@@ -68,6 +68,10 @@ class LocalChannel:
         self._streams: set[LocalStream] = set()
         self._closed = False
 
+    def get_state(self) -> grpc.ChannelConnectivity:
+        """See ``grpc.aio.Channel.get_state``."""
+        return grpc.ChannelConnectivity.READY
+
     def unary_unary(
         self, path: str, request_serializer: Any, response_deserializer: Any
     ) -> Callable[..., Awaitable[Any]]:

@@ -10,6 +10,7 @@ import pytest
 
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.framework import session
+from holdfast.cli.run import run
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 
@@ -65,3 +66,25 @@ def test_who_comes_by_plain_text_to_secure_brokers_is_told_where_to_go() -> None
         session.with_client(f"127.0.0.1:{port}", work)
     with pytest.raises(UnavailableError, match="start one"):
         session.with_client(f"127.0.0.1:{port}", work)
+
+
+@pytest.mark.parametrize("options", [[], ["--wait", "--timeout", "0.2"]])
+def test_cluster_status_says_that_the_brokers_require_tls(options, capsys) -> None:
+    (port,) = free_ports(1, run=4)
+    with socket.create_server(("127.0.0.1", port + 3)):
+        assert run(["cluster", "status", "-e", f"127.0.0.1:{port}", *options]) == 1
+    lines = capsys.readouterr().err.splitlines()
+    assert lines
+    assert all("the broker requires TLS" in line for line in lines)
+
+
+async def test_a_silent_connection_says_nothing_about_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = [asyncio.Future(), asyncio.Future(), asyncio.Future()]
+    answers[-1].set_result(True)
+
+    async def takes_connections(_: str) -> bool:
+        return await answers.pop(0)
+
+    monkeypatch.setattr(session, "takes_connections", takes_connections)
+    await session._find_listener(["holdfast:7450"])
+    assert not answers

@@ -62,6 +62,9 @@ class SimChannel:
 
     # -- as grpc.aio has it ----------------------------------------------------------------
 
+    def get_state(self) -> grpc.ChannelConnectivity:
+        return grpc.ChannelConnectivity.CONNECTING if self._wire is None else grpc.ChannelConnectivity.READY
+
     def unary_unary(
         self, path: str, request_serializer: Any = None, response_deserializer: Any = None
     ) -> Callable[..., UnaryCall]:

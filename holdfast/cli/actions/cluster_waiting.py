@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable
 
 from holdfast import Client, ClusterHealth
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS
+from holdfast.cli.framework.session import requires_tls
 from holdfast.cli.output.printing import note
 from holdfast.errors import (
     FailedPreconditionError,
@@ -21,13 +23,16 @@ _ANSWER_S = 3.0
 _PAUSE_S = 0.25
 
 
-async def wait_until_ready(bus: Client, timeout: float, *, quiet: bool) -> tuple[ClusterHealth, str]:
+async def wait_until_ready(
+    bus: Client, timeout: float, *, quiet: bool, endpoints: str = DEFAULT_ENDPOINTS
+) -> tuple[ClusterHealth, str]:
     """Return the last view of the cluster, and what is still not ready after the timeout; else an empty text.
 
     A round of questions always gets its full time, so that a slow broker is not reported as absent.
 
     Args:
         quiet: do not say on standard error what the command waits for.
+        endpoints: the command's option, to look for brokers that accept only TLS.
 
     Raises:
         HoldfastError: no broker answers, or all refuse the caller, when the timeout ends.
@@ -41,7 +46,8 @@ async def wait_until_ready(bus: Client, timeout: float, *, quiet: bool) -> tuple
             # A refusal may pass, because a broker learns of tokens and grants while it catches up.
             if time.monotonic() >= deadline:
                 raise
-            missing = "no broker answers" if isinstance(error, UnavailableError) else error.message
+            is_silent = "addresses" in error.metadata
+            missing = ((is_silent and await requires_tls(endpoints)) or error).message
         else:
             missing = ", ".join(f"{each.node_id} {each.unready}" for each in view.brokers if each.unready)
             if not missing or time.monotonic() >= deadline:

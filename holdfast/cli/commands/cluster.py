@@ -60,7 +60,7 @@ def status(
 
     if wait:
         view, unready = with_unopened_client(
-            endpoints, lambda bus: wait_until_ready(bus, timeout or 300.0, quiet=as_json)
+            endpoints, lambda bus: wait_until_ready(bus, timeout or 300.0, quiet=as_json, endpoints=endpoints)
         )
     else:
         view = with_unopened_client(endpoints, lambda bus: bus.cluster_health(timeout=timeout or 3.0))

@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
+from operator import countOf
 from typing import Any, TypeVar
 
 import holdfast
@@ -21,7 +22,9 @@ _ANSWER_SECONDS = 5.0
 _REFUSED_SECONDS = 0.4
 #: A lost packet is sent again after a second.
 _SILENT_SECONDS = 2.5
-_AGAIN_SECONDS = 0.1
+_AGAIN_SECONDS = 0.05
+#: An address that stays silent gets no more connections than this.
+_TRIES_AT_ONCE = 16
 #: After so long the next address of a name is tried beside one that does not answer.
 _NEXT_ADDRESS_SECONDS = 0.25
 #: Seconds that a script gives brokers to start.
@@ -49,14 +52,8 @@ def with_client(endpoints: str, work: Callable[[holdfast.Client], Awaitable[T]])
                     "--endpoint HOST:PORT --certificate FOLDER`"
                 ) from error
             except UnavailableError as error:
-                if not any(target.security.values()) and (secured := await _find_secured(addresses)):
-                    raise TlsError(
-                        f"the broker requires TLS, and accepts certificates at {secured}: `holdfast "
-                        f"context add NAME --use --endpoint {secured} --certificate FOLDER`"
-                    ) from error
-                raise UnavailableError(
-                    f"no broker answers at {', '.join(addresses)}; {_START_A_BROKER}"
-                ) from error
+                silence = f"no broker answers at {', '.join(addresses)}; {_START_A_BROKER}"
+                raise await requires_tls(endpoints) or UnavailableError(silence) from error
             return await work(opened)
 
     return asyncio.run(run())
@@ -70,7 +67,8 @@ def with_unopened_client(endpoints: str, work: Callable[[holdfast.Client], Corou
     except UnavailableError as error:
         if "addresses" not in error.metadata:
             raise
-        raise UnavailableError(f"{error.message}; {_START_A_BROKER}") from error
+        silence = f"{error.message}; {_START_A_BROKER}"
+        raise asyncio.run(requires_tls(endpoints)) or UnavailableError(silence) from error
 
 
 def _client(addresses: list[str], security: dict[str, Any]) -> holdfast.Client:
@@ -87,33 +85,40 @@ async def _find_listener(addresses: list[str]) -> None:
     loop = asyncio.get_running_loop()
     began = loop.time()
     wait = _seconds_to_wait()
-    while True:
-        tries = [asyncio.ensure_future(takes_connections(address)) for address in addresses]
-        try:
-            for answer in asyncio.as_completed(tries, timeout=max(_SILENT_SECONDS, wait)):
-                if await answer:
-                    return
-        except TimeoutError:
-            raise UnavailableError("no answer") from None
-        finally:
-            for each in tries:
-                each.cancel()
-            await asyncio.gather(*tries, return_exceptions=True)
-        if loop.time() - began + _AGAIN_SECONDS > max(_REFUSED_SECONDS, wait):
-            raise UnavailableError("connections are refused")
-        await asyncio.sleep(_AGAIN_SECONDS)
+    tries: dict[asyncio.Task[bool], str] = {}
+    try:
+        while loop.time() - began < max(_SILENT_SECONDS if tries else _REFUSED_SECONDS, wait):
+            # Behind a load balancer, the next connection to an address may lead to another broker.
+            for address in addresses:
+                if countOf(tries.values(), address) < _TRIES_AT_ONCE:
+                    tries[loop.create_task(takes_connections(address))] = address
+            with suppress(TimeoutError):
+                for answer in asyncio.as_completed(tries, timeout=_AGAIN_SECONDS):
+                    if await answer:
+                        return
+                await asyncio.sleep(_AGAIN_SECONDS)
+            tries = {each: address for each, address in tries.items() if not each.done() or each.result()}
+        raise UnavailableError("connections are refused, or get no answer")
+    finally:
+        for each in tries:
+            each.cancel()
+        await asyncio.gather(*tries, return_exceptions=True)
 
 
-async def _find_secured(addresses: list[str]) -> str:
-    """Where brokers that refuse plain text take certificates, by custom; empty: nobody listens there."""
-    for address in addresses:
+async def requires_tls(endpoints: str) -> TlsError | None:
+    """Return the error for a command without TLS, if a silent broker listens on its port for certificates."""
+    addresses, target = find_target(endpoints)
+    for address in () if any(target.security.values()) else addresses:
         host, _, port = address.rpartition(":")
         other = f"{host}:{int(port) + CERTIFICATE_PORT}"
         with suppress(TimeoutError, OverflowError):  # of a port that cannot be
             async with asyncio.timeout(_REFUSED_SECONDS):
                 if await takes_connections(other):
-                    return other
-    return ""
+                    return TlsError(
+                        f"the broker requires TLS, and accepts certificates at {other}: `holdfast "
+                        f"context add NAME --use --endpoint {other} --certificate FOLDER`"
+                    )
+    return None
 
 
 async def open_connection(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

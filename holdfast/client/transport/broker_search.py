@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 
 import grpc
 
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.first_call import first_call
 from holdfast.client.transport.tasks import cancel
 from holdfast.errors import (
     ClosedError,
@@ -133,11 +135,12 @@ class BrokerSearch:
         patience, most_patience = _PATIENCE_SECONDS
         least_pause, most_pause = _PAUSE_SECONDS
         request = GetStatusRequest()
+        call = partial(first_call, endpoint) if self._starts and len(self._polls) == 1 else endpoint.unary
         while not self.over:
             asked = self._loop.time()
             pause = max(least_pause, _PAUSE_SHARE * (asked - self._began))
             try:
-                status = await endpoint.unary(Cluster.GetStatus, request, patience + request.wait_ms / 1000)
+                status = await call(Cluster.GetStatus, request, patience + request.wait_ms / 1000)
             except grpc.aio.AioRpcError as failure:
                 if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                     patience = min(2 * patience, most_patience)

@@ -87,6 +87,7 @@ class Endpoint:
         #: The broker leads in the highest term that a broker has named.
         self.leads = False
         self._trust = TrustCheck(address, credentials)
+        self._connect = connect
         self._link = Link(partial(connect, address), credentials)
         #: The version of the credentials with which each stream was opened.
         self._streams: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
@@ -101,6 +102,18 @@ class Endpoint:
         """Replace a lost connection in the background, so that the next call need not wait for that."""
         if not FORKS.under_way:
             self._link.reconnect()
+
+    @property
+    def reached(self) -> bool:
+        """Tell whether a broker has accepted the channel's connection."""
+        return self.connected and self._link.channel().grpc.get_state() is grpc.ChannelConnectivity.READY
+
+    def twin(self) -> Endpoint:
+        """Return an endpoint of the same address that makes its own connection."""
+        return Endpoint(self.address, self._connect, self._credentials, self._history)
+
+    def swap_connection(self, twin: Endpoint) -> None:
+        self._link, twin._link = twin._link, self._link
 
     async def disconnect(self, grace: float | None = None) -> None:
         """Close the gRPC channels until the next call. Running calls get ``grace`` seconds."""

@@ -13,6 +13,7 @@ from grpc_health.v1 import health_pb2
 
 from holdfast.client.model.cluster_health import Node, StatusView, view_of
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.first_call import first_call
 from holdfast.common.health_checks import READINESS
 from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.v1 import cluster_pb2
@@ -61,8 +62,9 @@ class Survey:
 
         async def ask_one(address: str) -> tuple[str, _Response | NoAnswer]:
             endpoint = self._endpoint(address)
+            call = first_call if [address] == list(self._addresses) else Endpoint.unary
             try:
-                return address, await endpoint.unary(method, request, self._timeout)
+                return address, await call(endpoint, method, request, self._timeout)
             except grpc.aio.AioRpcError as failure:
                 error = await endpoint.explain(failure)
                 return address, NoAnswer(error, failure.code(), self._reason(address, failure, error))

@@ -1,0 +1,55 @@
+"""Makes the first call to an address that may stand for several brokers, such as a Kubernetes Service.
+
+Each connection to such an address leads to any of its brokers, so a silent or refused connection says nothing
+about the others. Further connections therefore race with the first one, as in RFC 8305 (Happy Eyeballs).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar
+
+import grpc
+from google.protobuf.message import Message
+
+from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.tasks import cancel
+from holdfast.v1.methods import Method
+
+_Request = TypeVar("_Request", bound=Message)
+_Response = TypeVar("_Response", bound=Message)
+
+#: If one of three brokers is dead, all of these connections lead to it once in 40 million calls.
+_CONNECTIONS = 16
+_NEXT_CONNECTION_SECONDS = 0.15
+
+
+async def first_call(
+    endpoint: Endpoint, method: Method[_Request, _Response], request: _Request, timeout: float
+) -> _Response:
+    """Make a repeatable call as ``Endpoint.unary`` does. The endpoint keeps the connection that answers."""
+    if endpoint.connected:
+        return await endpoint.unary(method, request, timeout)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout
+    calls = {loop.create_task(endpoint.unary(method, request, timeout)): endpoint}
+    try:
+        while running := [call for call in calls if not call.done()]:
+            await asyncio.wait(running, timeout=_NEXT_CONNECTION_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            for call, used in calls.items():
+                if call.done() and not _is_unreachable(call.exception()):
+                    endpoint.swap_connection(used)
+                    return call.result()
+            # A broker that has accepted a connection is only slow, and must not get more calls.
+            is_slow = any(used.reached for call, used in calls.items() if not call.done())
+            if not is_slow and len(calls) < _CONNECTIONS and (left := deadline - loop.time()) > 0:
+                twin = endpoint.twin()
+                calls[loop.create_task(twin.unary(method, request, left))] = twin
+        return next(iter(calls)).result()
+    finally:
+        await cancel(list(calls))
+        await asyncio.gather(*[used.close() for used in calls.values() if used is not endpoint])
+
+
+def _is_unreachable(failure: BaseException | None) -> bool:
+    return isinstance(failure, grpc.aio.AioRpcError) and failure.code() is grpc.StatusCode.UNAVAILABLE
