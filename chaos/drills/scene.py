@@ -118,7 +118,7 @@ class Drill:
     settings: ClassVar[Mapping[str, str]] = {}
     plan: ClassVar[LoadPlan] = LoadPlan()
     size: ClassVar[int] = 3
-    #: A run that is not over by then has failed. With None, the drill itself must notice a stall.
+    #: A run fails if it reports no step for this long. With None, the drill itself must notice a stall.
     limit_seconds: float | None = 120.0
 
     def unable(self, target: Target) -> str:
@@ -183,6 +183,8 @@ class Scene:
         self.curves: list[Curve] = []
         #: Log tails of the brokers, taken around faults: (time, node, text).
         self.logs: list[tuple[float, str, str]] = []
+        #: The time of the last reported step.
+        self.said_at = 0.0
         self._say = say
         self._noting: list[asyncio.Task[None]] = []
 
@@ -191,8 +193,9 @@ class Scene:
         return self.load.now()
 
     def say(self, text: str) -> None:
-        """Progress, for who watches."""
-        self._say(f"{self.now():6.2f} s  {text}")
+        """Report a step of the drill."""
+        self.said_at = self.now()
+        self._say(f"{self.said_at:6.2f} s  {text}")
 
     async def settle(self, seconds: float) -> None:
         """Let the load run."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -110,7 +111,7 @@ async def perform(
                 watch.start()
                 try:
                     await load.start()
-                    async with asyncio.timeout(drill.limit_seconds):
+                    async with unless_stalled(scene, drill.limit_seconds):
                         await _play(drill, scene)
                 finally:
                     await scene.noted()
@@ -135,6 +136,24 @@ async def perform(
     outcome.violations += found
     outcome.took = time.monotonic() - began
     return outcome
+
+
+@asynccontextmanager
+async def unless_stalled(scene: Scene, seconds: float | None) -> AsyncIterator[None]:
+    """Raise TimeoutError if the scene reports no step for so long. A slow machine may take its time."""
+
+    async def watch() -> None:
+        if seconds is not None:
+            while (left := scene.said_at + seconds - scene.now()) > 0:
+                await asyncio.sleep(left)
+            deadline.reschedule(0)
+
+    async with asyncio.timeout(None) as deadline:
+        watching = asyncio.create_task(watch())
+        try:
+            yield
+        finally:
+            watching.cancel()
 
 
 async def _play(drill: Drill, scene: Scene) -> None:
