@@ -139,7 +139,7 @@ def find(
     if flow_row.discarded_first <= place.offset < flow_row.discarded_end:
         caveats.append(groups_pb2.RECORD_CAVEAT_DISCARDED)
     if _may_predate(about.dead_letter_changed_at, flow_row, record) or (
-        definition.dead_letter_topic and _lacks_letters(reader, dead, record, about.created_at_us)
+        definition.dead_letter_topic and lacks_letters(reader, dead, record, about.created_at_us)
     ):
         caveats.append(groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED)
     if definition.semantics == Semantics.AT_MOST_ONCE:
@@ -233,7 +233,7 @@ def _is_before_start(definition: Definition, created_us: int, record: StoredReco
     return record.record.timestamp_us < definition.start_us
 
 
-def _lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int) -> bool:
+def lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int) -> bool:
     """Tell whether dead letters may be gone that a group made after it could first have had a record."""
     since_us = max(record.append_time_us, created_us)
     if dead is None or dead.created_at_us > since_us:

@@ -11,11 +11,13 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
     Place,
     StoredRecord,
     copy_search,
+    lacks_letters,
     letter_searches,
 )
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.routing.trail import RouteTrail
 from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.storage import topics
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2
@@ -66,6 +68,11 @@ class RecordTrail:
                 await self._mark_dead(each, dead, latest[each.group])
             elif not is_whole:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
+            elif not each.caveat and self._record is not None:
+                # Retention may have removed the letter since the group's rows were read.
+                with self._store.read() as reader:
+                    if lacks_letters(reader, topics.find(reader, dead.name), self._record, created_us):
+                        each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
 
     async def follow_route(self, route: RouteTrail) -> groups_pb2.RecordInRoute:
         """Search for the copy or the dead letter that a route made of the record."""

@@ -239,6 +239,17 @@ async def test_a_dead_letter_that_is_gone_leaves_a_caveat(bus):
     assert (await stage(bus, "deathly")).caveat == "dead letters removed"
 
 
+async def test_a_dead_letter_that_goes_just_before_its_search_leaves_a_caveat(bus, monkeypatch):
+    follow = RecordTrail.follow
+
+    async def delete_first(*arguments):
+        await bus.delete_topic("t.dead")
+        await follow(*arguments)
+
+    monkeypatch.setattr(RecordTrail, "follow", delete_first)
+    assert (await stage(bus, "deathly")).caveat == "dead letters removed"
+
+
 async def test_a_dead_letter_is_found_after_retention_removed_its_record(bus):
     await bus.put_group("other", DEATHLY)
     await bus.put_group("absent", DEATHLY)
