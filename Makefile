@@ -15,9 +15,9 @@ SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase
   tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-quick test-slow test-secure release-check durations check check-quietly types types-macos types-windows format generate proto bench compose-test soak clean
+.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-quick test-slow test-slow-real test-slow-virtual test-secure release-check durations check check-quietly types types-macos types-windows format generate proto bench compose-test soak clean
 
-LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 help: ### list the everyday targets
 	$(call LIST,##)
@@ -52,17 +52,26 @@ test: $(READY) ## all checks beside the quick tests, with real brokers, a failov
 test-quick: $(READY) ### the quick tests without the checks
 	$(PYTEST) -m "not slow" $(PYTEST_ARGS)
 
-# Tests of real brokers lose races if two of them share a core.
-test-slow: WORKERS = $(JOBS)
+# Tests of real brokers lose races if two of them share a core, but they wait for half of their time.
+# The other slow tests use that time, at a low priority.
 test-slow: $(READY) ## the slow tests, and some tests again on secure brokers
-	$(PYTEST) -m "slow and not release" $(PYTEST_ARGS)
+	@$(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
+
+# pytest exits with 5 if PYTEST_ARGS select only tests of the other half.
+UNLESS_EMPTY = $(if $(PYTEST_ARGS),|| [ $$? -eq 5 ])
+
+test-slow-real: $(READY) ### the slow tests with real servers
+	$(PYTEST) -m "slow and not release and real_time" $(PYTEST_ARGS) $(UNLESS_EMPTY)
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(WORKERS) $(SECURE_SAMPLE))
+
+test-slow-virtual: $(READY) ### the other slow tests: simulations, models and properties
+	nice -n 7 $(PYTEST) -m "slow and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
 release-check: $(READY) ### the long tests of tools, packaging, other languages and Compose, which CI only samples
 	$(PYTEST) -m "release" $(PYTEST_ARGS)
 
 durations: $(READY) ### record which tests were slow in the last `make test` and `make test-slow`
-	$(BIN)/python -m tests.support.tiers $(DURATIONS)/test-quick.json $(DURATIONS)/test-slow.json
+	$(BIN)/python -m tests.support.tiers $(DURATIONS)/test-quick.json $(DURATIONS)/test-slow-*.json
 
 test-secure: $(READY) ### the tests of real brokers, with certificates and permissions for all
 	$(BIN)/python -m pytest --secure -n $(WORKERS) $(PYTEST_ARGS) tests/*/e2e

@@ -54,9 +54,12 @@ def run(project, *options):
 
 @pytest.mark.slow
 def test_the_targets_of_the_makefile_divide_the_tests(project):
+    (project / "tests/e2e").mkdir()
+    (project / "tests/e2e/test_b.py").write_text("import pytest\n@pytest.mark.slow\ndef test_real(): pass\n")
     selections = re.findall(r'\$\(PYTEST\) -m "(.+?)"', (ROOT / "Makefile").read_text())
     assert [{test.partition("::")[2] for test in run(project, "-m", each)} for each in selections] == [
         {"test_new", "test_kept_quick", "TestMarked::test_recorded_as_quick"},
+        {"test_real"},
         {"test_recorded_as_slow", "TestMarked::test_new", "test_long[sample]"},
         {"test_long[other]"},
     ]

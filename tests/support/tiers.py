@@ -16,6 +16,8 @@ import pytest
 
 SLOW_SECONDS = 0.5
 RECORD = Path("tests/durations.txt")
+#: Tests in these folders start real servers, which lose races if they have to wait for a core.
+REAL_TIME_FOLDERS = {"e2e", "docs", "deploy", "house"}
 _HEADER = "# `make durations` writes this file: the seconds of each test that is slow, or is marked slow.\n"
 
 
@@ -80,6 +82,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     for mark in (
         f"slow: takes {SLOW_SECONDS} s or more; this mark counts until {RECORD} has the test",
+        "real_time: set by the test's folder; `make test-slow` gives such tests the cores first",
         "quick: stays in `make test`, however long it takes",
         "release(but=[ID, ...]): runs only in `make release-check`, except with these parameters",
     ):
@@ -101,6 +104,8 @@ def pytest_collection_modifyitems(config, items):
     for item, marks in zip(items, tiers, strict=True):
         for mark in marks:
             item.add_marker(mark)
+        if REAL_TIME_FOLDERS.intersection(item.nodeid.partition("::")[0].split("/")):
+            item.add_marker("real_time")
 
 
 def _marks_of(item, seconds):

@@ -171,7 +171,7 @@ def test_a_worker_adds_its_types_to_the_topics_of_the_cluster(describe, cluster)
     assert ("stock", "parts.*") not in found
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(shutil.which("npm") is None, reason="the official parser needs npm")
 def test_the_official_parser_accepts_the_documents(describe, cluster, tmp_path):
