@@ -22,7 +22,7 @@ PANELS = (
     ("replay-100", "Replay, 100 B"),
     ("sequential", "One publish, median"),
     ("failover", "Failover, median"),
-    ("half.p99", "Publish to delivery at half load, p99"),
+    ("1000.p99", "Publish to delivery at 1,000 a second, p99"),
 )
 
 _WIDTH, _COLUMNS = 900, 2

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from benchmarks.compare.document import Document, Machine
-from benchmarks.compare.table import tables
+from benchmarks.compare.table import number, tables
 from benchmarks.peers.catalog import LABELS
 
 BEGIN = "<!-- compare: begin -->"
@@ -35,9 +35,9 @@ def _machine(machine: Machine) -> str:
     return (
         f"The machine had {machine.cores} cores, Linux {machine.kernel} and Python {machine.python}. "
         f"Its load average before the run was {machine.load:.1f}. "
-        f"Without any broker, an fsync took {machine.sync_ms:.2f} ms, and the disk wrote "
-        f"{machine.sync_megabytes:,.0f} MB/s. A gRPC call took {machine.echo_ms:.2f} ms, and a gRPC stream "
-        f"carried {machine.stream_megabytes:,.0f} MB/s."
+        f"Without any broker, an fsync took {number(machine.sync_ms)} ms, and the disk wrote "
+        f"{number(machine.sync_megabytes)} MB/s. A gRPC call took {number(machine.echo_ms)} ms, "
+        f"and a gRPC stream carried {number(machine.stream_megabytes)} MB/s."
     )
 
 

@@ -1,4 +1,4 @@
-"""The tables, in Markdown: systems in rows, one table per group of figures, Holdfast as 1.00."""
+"""The tables, in Markdown: systems in rows, one table per group of figures, Holdfast as 1.0."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def tables(document: Document) -> list[str]:
 
 
 def number(value: float) -> str:
-    """With as many digits as mean something: ``812,657``, ``41.2``, ``2.35``."""
-    if abs(value) >= 100:
-        return f"{value:,.0f}"
-    return f"{value:,.1f}" if abs(value) >= 10 else f"{value:,.2f}"
+    """Round to two significant digits, because a run repeats no more: ``810,000``, ``41``, ``0.50``."""
+    rounded = f"{value:.1e}"
+    decimals = max(0, 1 - int(rounded.partition("e")[2]))
+    return f"{float(rounded):,.{decimals}f}"
 
 
 def _any(figure: Figure, document: Document, found: Values, why: Mapping[tuple[str, str], str]) -> bool:
@@ -68,15 +68,7 @@ def _cell(
         return f"none{mark}" if mark else "-"
     if ours is None or not ours.value:
         return f"{number(value.value)}{mark}"
-    return f"{number(value.value)} ({ratio(value.value, ours.value)}){mark}"
-
-
-def ratio(value: float, ours: float) -> str:
-    """``value`` in units of Holdfast's: two digits that count."""
-    share = value / ours
-    if share >= 10:
-        return f"{share:,.0f}"
-    return f"{share:.2f}" if share >= 0.1 else f"{share:.2g}"
+    return f"{number(value.value)} ({number(value.value / ours.value)}){mark}"
 
 
 def _spread(document: Document, figures: list[Figure], found: Values) -> list[str]:

@@ -26,7 +26,7 @@ from pathlib import Path
 
 from benchmarks import disk
 from benchmarks.compare.runner import rotated
-from benchmarks.compare.table import OURS, number, ratio
+from benchmarks.compare.table import OURS, number
 from benchmarks.handlers import delays
 from benchmarks.handlers.measuring import measure
 from benchmarks.handlers.rows import ROWS
@@ -85,7 +85,7 @@ def table(figures: Figures, names: Sequence[str]) -> list[str]:
         row, ours, beside = ROWS[name], statistics.median(figures[OURS, name]), "- | -"
         if rounds := figures.get((PEER, _measured_row(PEER, name))):
             theirs = statistics.median(rounds)
-            beside = f"{number(theirs)} | {ratio(ours, theirs)}"
+            beside = f"{number(theirs)} | {number(ours / theirs)}"
         lines.append(f"| {row.title} | {'ms ↓' if row.live else 'records/s ↑'} | {number(ours)} | {beside} |")
     return lines
 
@@ -103,8 +103,8 @@ def _require_peer() -> None:
 def _conditions() -> str:
     fsync_ms = disk.append(tempfile.gettempdir(), 4096, 0.2)["micros"] / 1e3
     return (
-        f"With {len(os.sched_getaffinity(0))} cores, {fsync_ms:.2f} ms for an fsync, "
-        f"and {delays.round_trip_ms():.2f} ms for a round trip:"
+        f"With {len(os.sched_getaffinity(0))} cores, {number(fsync_ms)} ms for an fsync, "
+        f"and {number(delays.round_trip_ms())} ms for a round trip:"
     )
 
 

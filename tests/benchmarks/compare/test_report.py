@@ -12,7 +12,7 @@ from benchmarks.compare.chart import chart
 from benchmarks.compare.command import PAGE, RAW
 from benchmarks.compare.document import Document, Machine
 from benchmarks.compare.report import BEGIN, END, embedded, report
-from benchmarks.compare.table import number, ratio, tables
+from benchmarks.compare.table import number, tables
 from tests.benchmarks.machine import MACHINE
 
 from .runs import cell, document, failed
@@ -31,7 +31,7 @@ def _rates(ours: float, theirs: float) -> Document:
 
 def test_holdfast_is_one_and_the_others_are_multiples() -> None:
     lines = tables(_rates(400_000.0, 40_000.0))
-    assert "| **Holdfast — fsynced on a majority** | 400,000 (1.00) |" in lines
+    assert "| **Holdfast — fsynced on a majority** | 400,000 (1.0) |" in lines
     assert "| NATS <R3> — no fsync | 40,000 (0.10) |" in lines
 
 
@@ -55,7 +55,7 @@ def test_a_cell_without_a_figure_says_why_below_the_table(
 
 def test_without_holdfast_there_are_no_ratios() -> None:
     lines = tables(document((0, "nats", "pipelined-100", cell(rate=5.0, records=1))))
-    assert "| NATS <R3> — no fsync | 5.00 |" in lines
+    assert "| NATS <R3> — no fsync | 5.0 |" in lines
     assert "| **Holdfast — fsynced on a majority** | - |" in lines
 
 
@@ -68,7 +68,7 @@ def test_a_row_of_some_workloads_stands_in_their_tables_only(tmp_path: Path) -> 
     heads = [line for line in tables(run) if line.startswith(("###", "| NATS"))]
     assert heads == [
         "### Pipelined publish, 100 B, 1 KiB and 10 KiB",
-        "| NATS <R3> — no fsync | 5.00 |",
+        "| NATS <R3> — no fsync | 5.0 |",
         "### Publish one after another, 100 B",
         *heads[3:],
     ]
@@ -85,15 +85,19 @@ def test_rounds_that_differ_are_told() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "text"), [(812_657.4, "812,657"), (41.234, "41.2"), (2.346, "2.35"), (0.0, "0.00")]
+    ("value", "text"),
+    [
+        (812_657.4, "810,000"),
+        (41.2, "41"),
+        (9.97, "10"),
+        (1, "1.0"),
+        (0.5, "0.50"),
+        (0.0123, "0.012"),
+        (0, "0.0"),
+    ],
 )
-def test_numbers_have_the_digits_that_count(value: float, text: str) -> None:
+def test_numbers_have_two_significant_digits(value: float, text: str) -> None:
     assert number(value) == text
-
-
-@pytest.mark.parametrize(("share", "text"), [(12.3, "12"), (1.0, "1.00"), (0.25, "0.25"), (0.0123, "0.012")])
-def test_ratios_have_two_digits_that_count(share: float, text: str) -> None:
-    assert ratio(share, 1.0) == text
 
 
 def test_the_chart_is_well_formed_and_shows_who_does_not_fsync() -> None:
