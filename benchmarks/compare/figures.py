@@ -96,7 +96,7 @@ def _figure(
     return Figure(key or workload, group, title, unit, more, workload, _plain(workload, name))
 
 
-_PIPELINED = "Pipelined publish, 100 B, 1 KiB and 10 KiB"
+_PIPELINED = "Pipelined publish"
 _SEQUENTIAL = "Publish one after another, 100 B"
 _CONCURRENT = "Concurrent publishers that await each acknowledgement, 100 B"
 _PROCESSES = "Sixteen processes that each publish one record at a time, 100 B"

@@ -55,4 +55,4 @@ async def test_only_promises_are_checked():
 
 def test_the_table_divides_the_medians():
     figures = {("holdfast", "defaults"): [100, 900, 300], (PEER, "readme"): [200]}
-    assert table(figures, ["defaults"])[-1] == "| default options | records/s ↑ | 300 | 200 | 1.50 |"
+    assert table(figures, ["defaults"])[-1] == "| default options | records/s ↑ | 300 | 200 | 1.5 |"

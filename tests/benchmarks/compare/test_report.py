@@ -67,7 +67,7 @@ def test_a_row_of_some_workloads_stands_in_their_tables_only(tmp_path: Path) -> 
     run.systems["nats"] = replace(run.systems["nats"], workloads=frozenset({"pipelined-100"}))
     heads = [line for line in tables(run) if line.startswith(("###", "| NATS"))]
     assert heads == [
-        "### Pipelined publish, 100 B, 1 KiB and 10 KiB",
+        "### Pipelined publish",
         "| NATS <R3> — no fsync | 5.0 |",
         "### Publish one after another, 100 B",
         *heads[3:],
