@@ -1,15 +1,20 @@
 """Conditions give the same result as the reference implementation of CEL, errors included."""
 
 import json
+import sys
 
 import pytest
-from cel_expr_python import cel
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from holdfast.conditions import Condition, EvaluationError, Subject
 
 from .test_budget import at_once, stepwise
+
+if sys.version_info >= (3, 15):
+    pytest.skip("the reference implementation has no build for this Python", allow_module_level=True)
+
+from cel_expr_python import cel
 
 REFERENCE = cel.NewEnv(variables=dict.fromkeys(("key", "headers", "topic", "json"), cel.Type.DYN))
 #: The library takes no timestamp as a variable, so it gets the event time as a literal.
