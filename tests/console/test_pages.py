@@ -546,7 +546,7 @@ async def test_dead_letters_name_their_route_as_its_owner_does(shop):
     await shop.test.advance(1)
     page = words(await get(shop, "/dead-letters/dead", group="_route/big"))
     assert "of route big" in page
-    assert "Given up by route big" in page
+    assert "Failed in route big" in page
 
 
 async def test_a_schema_refuses_http_records_and_its_page_shows_them(shop):

@@ -10,7 +10,7 @@ from holdfast.web.pages.wording import link
 #: An address names one of these messages and never carries a text, so a link cannot put words on a page.
 DONE = {
     "published": "The record was published.",
-    "moved": "The group was moved.",
+    "moved": "The seek is done.",
     "restored": "The record will be delivered again, unless the group's filter now skips it.",
     "retried": "The record will be delivered again.",
     "discarded": "The record was discarded.",
@@ -28,10 +28,10 @@ DONE = {
     "dropped": "The dead letters were discarded.",
     "redriven": "The dead letter was published again for its group.",
     "unchanged": "Nothing was changed, because the record no longer waits.",
-    "started": "The replay was started.",
-    "paused": "The replay was paused.",
-    "resumed": "The replay was resumed.",
-    "cancelled": "The replay was cancelled.",
+    "started": "The named replay was started.",
+    "paused": "The named replay was paused.",
+    "resumed": "The named replay was resumed.",
+    "cancelled": "The named replay was cancelled.",
     "withdrawn": "The delayed record was cancelled.",
 }
 

@@ -12,7 +12,9 @@ from holdfast.text.rounding import number
 from holdfast.web.pages.wording import link
 
 BOX_WIDTH, BOX_HEIGHT = 184, 48
-_COLUMN, _ROW = 240, 62
+_COLUMN, _ROW, _TURN = 228, 62, 36
+#: A longer chain wraps like a line of text, so that the picture fits the window.
+_COLUMNS = 5
 _MAX_GROUPS_PER_TOPIC = 6
 _MAX_ROUTES = 40
 
@@ -28,6 +30,7 @@ class Box:
     rate: float = 0.0
     troubled: bool = False
     targets: list[Box] = field(default_factory=list)
+    depth: int = 0
     x: int = 0
     y: int = -1
 
@@ -71,7 +74,7 @@ def draw(summary: Summary, routes: Sequence[RouteInfo]) -> FlowMap:
     for box in others:
         if box.kind == "group" and (name := dead_letters[box.name]):
             dead = topics.setdefault(name, _topic(name))
-            # Arrows point only to the right, so one that would close a circle is left out.
+            # The layout needs an order of the boxes, so an arrow that would close a circle is left out.
             if not _leads_to(dead, box):
                 box.targets.append(dead)
     return _lay_out([*topics.values(), *others])
@@ -101,7 +104,9 @@ def _lay_out(boxes: list[Box]) -> FlowMap:
         order = boxes
     for box in order:
         for target in box.targets:
-            target.x = max(target.x, box.x + _COLUMN)
+            target.depth = max(target.depth, box.depth + 1)
+        # The first column is kept for the topics at which a chain begins.
+        box.x = _COLUMN * (box.depth and 1 + (box.depth - 1) % (_COLUMNS - 1))
     rows = 0
 
     def place(box: Box) -> None:
@@ -110,14 +115,15 @@ def _lay_out(boxes: list[Box]) -> FlowMap:
         box.y, before = rows * _ROW, rows
         for target in box.targets:
             if target.y < 0:
+                rows += rows == before and target.x <= box.x
                 place(target)
         rows += rows == before
 
-    for box in sorted(boxes, key=lambda box: (box.x, not box.targets)):
+    for box in sorted(boxes, key=lambda box: (box.depth, not box.targets)):
         if box.y < 0:
             place(box)
     arrows = [(_arrow(box, it), bool(box.rate and it.rate)) for box in boxes for it in box.targets]
-    width = max((box.x for box in boxes), default=0) + BOX_WIDTH
+    width = max((box.x + BOX_WIDTH + _TURN * bool(box.targets) for box in boxes), default=0)
     return FlowMap(boxes, arrows, width, max(0, rows * _ROW - (_ROW - BOX_HEIGHT)))
 
 
@@ -128,5 +134,9 @@ def _arrow(source: Box, target: Box) -> str:
         target.x,
         target.y + BOX_HEIGHT // 2,
     )
+    if end_x < x:
+        # The arrow returns between two rows. Each row turns at its own distance, so arrows stay apart.
+        turn, gap = _TURN - source.y // _ROW % 6 * 5, end_y + _ROW // 2 * (1 if y >= end_y else -1)
+        return f"M{x},{y}h{turn}V{gap}H{end_x - 24}V{end_y}H{end_x - 2}"
     bend = x + (_COLUMN - BOX_WIDTH) // 2
     return f"M{x},{y}C{bend},{y} {bend - 10},{end_y} {2 * bend - x - 8},{end_y}H{end_x - 2}"

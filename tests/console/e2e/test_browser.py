@@ -107,11 +107,11 @@ async def the_other_pages_on_a_phone(page):
     await page.set_viewport_size({"width": 360, "height": 700})
     await go(page, "Groups")
     await follow(page, "analytics")
-    await follow(page, "Move")
+    await follow(page, "Seek")
     await page.get_by_label("Continue from").fill("earliest")
     await press(page, "Show the effect")
-    await press(page, "Move the group")
-    await shows(page, "The group was moved")
+    await press(page, "Seek the group")
+    await shows(page, "The seek is done")
     for name, text in (
         ("Routing", "orders.large"),
         ("Cluster", "unreachable"),

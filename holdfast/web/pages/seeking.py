@@ -1,4 +1,4 @@
-"""Moves a group, after showing what it would be delivered again and what it would skip."""
+"""Seeks a group, after showing which records it would get again and which it would skip."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ router = APIRouter(prefix="/groups/{name}/move")
 
 
 @router.get("")
-async def preview_move(request: Request, bus: Bus, name: str, form: Form) -> Response:
-    """Show the group's position and, once a target is given, the effect of the move."""
+async def show_effect(request: Request, bus: Bus, name: str, form: Form) -> Response:
+    """Show the group's position and, once a target is given, the effect of the seek."""
     lags = await bus.lag(name, linearizable=True)
     preview = await attempt(_preview(bus, lags, form)) if form.text("to") else None
-    return page(request, "move.html", name=name, lags=lags, form=form, preview=preview)
+    return page(request, "seek.html", name=name, lags=lags, form=form, preview=preview)
 
 
 @router.post("")
-async def move(bus: Bus, name: str, form: Form) -> Response:
-    """Move the group."""
+async def seek(bus: Bus, name: str, form: Form) -> Response:
+    """Seek the group."""
     partition = form.whole("partition")
     partitions = () if partition is None else (partition,)
     await bus.seek_group(name, form["topic"] or None, _target(form), partitions=partitions)
