@@ -117,7 +117,7 @@ def _attempts(history: History) -> tuple[str, str]:
                 "the program does not nack a record whose handler failed",
             )
     repeated = sum(len(each.runs) > 1 for each in records if each.step.is_fault)
-    return f"exact without faults; {repeated} records ran again during faults", ""
+    return f"exact without faults; records that ran again during faults: {repeated}", ""
 
 
 def _pause(history: History, limit: float) -> tuple[str, str]:
