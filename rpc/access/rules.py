@@ -53,5 +53,6 @@ GRPC_RULES: Mapping[str, Free] = {
     "/grpc.health.v1.Health/Check": Free.EVERYBODY,
     "/grpc.health.v1.Health/List": Free.EVERYBODY,
     "/grpc.health.v1.Health/Watch": Free.EVERYBODY,
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": Free.KNOWN,
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": Free.KNOWN,
 }

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Self
 
 import grpc
 from grpc_health.v1 import health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from holdfast.cluster.engine import Engine
 from holdfast.cluster.ports import Clock, EventSink
@@ -45,6 +44,7 @@ from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.peer.tcp import TcpTransport
 from holdfast.rpc.peer.tls import BrokerTls
+from holdfast.rpc.process import reflection
 from holdfast.rpc.process import server as grpc_server
 from holdfast.rpc.process.engine_thread import EngineLike, EngineThread
 from holdfast.rpc.process.founding import check_start, must_wait
@@ -488,7 +488,6 @@ class Broker:
 
     def _register(self, server: grpc.aio.Server, services: NodeServices, health: HealthReporter) -> None:
         """Register all services, behind a guard if callers can be authenticated."""
-        names = (*services.names, "grpc.health.v1.Health", reflection.SERVICE_NAME)
         settings, topology, bridge = self.settings, self.topology, self.bridge
         guard = None
         if self._certificates is not None or services.node.policy.required:
@@ -504,10 +503,7 @@ class Broker:
         registry: Any = guard or server
         registry.add_generic_rpc_handlers(services.handlers)
         health_pb2_grpc.add_HealthServicer_to_server(health.servicer, registry)
-        reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-            reflection.aio.ReflectionServicer(names),  # type: ignore[attr-defined]
-            registry,
-        )
+        registry.add_generic_rpc_handlers(reflection.handlers((*services.names, "grpc.health.v1.Health")))
         if guard is not None:
             server.add_generic_rpc_handlers((guard,))
         grpc_server.queue_apart(server, services.handlers if guard is None else (guard,))

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import grpc
 import pytest
+from google.protobuf import descriptor_pb2
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
@@ -118,6 +119,31 @@ async def test_health_and_reflection(tmp_path: Path) -> None:
         answers = [answer async for answer in stub.ServerReflectionInfo(iter([ask]), timeout=10)]
         names = {service.name for service in answers[0].list_services_response.service}
         assert {"holdfast.v1.EventBus", "holdfast.v1.Topics", "holdfast.v1.Cluster"} <= names
+
+
+@pytest.mark.parametrize("version", ["v1", "v1alpha"])
+async def test_reflection_describes_all_that_it_lists_and_methods(tmp_path: Path, version: str) -> None:
+    async with single(tmp_path) as (_, client):
+        call = client.channel.stream_stream(
+            f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
+            reflection_pb2.ServerReflectionRequest.SerializeToString,
+            reflection_pb2.ServerReflectionResponse.FromString,
+        )(timeout=10)
+
+        async def ask(**question):
+            await call.write(reflection_pb2.ServerReflectionRequest(**question))
+            return await call.read()
+
+        names = [each.name for each in (await ask(list_services="")).list_services_response.service]
+        assert f"grpc.reflection.{version}.ServerReflection" in names
+        for symbol in (*names, "holdfast.v1.EventBus.Receive", "google.rpc.ErrorInfo"):
+            files = (await ask(file_containing_symbol=symbol)).file_descriptor_response.file_descriptor_proto
+            file = descriptor_pb2.FileDescriptorProto.FromString(files[0])
+            defined = [f"{file.package}.{each.name}" for each in (*file.service, *file.message_type)]
+            assert symbol.removesuffix(".Receive") in defined
+        missing = await ask(file_containing_symbol="holdfast.v1.EventBus.Nothing")
+        assert missing.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
+        call.cancel()
 
 
 async def test_stop_answers_what_is_in_flight(tmp_path: Path) -> None:

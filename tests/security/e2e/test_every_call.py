@@ -22,6 +22,7 @@ from holdfast.common import tokens
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.process.node_services import RULES
+from holdfast.rpc.process.reflection import Descriptors
 from holdfast.rpc.services.consume.receive_tokens import Token
 from holdfast.v1 import (
     access_pb2,
@@ -94,6 +95,8 @@ DELAY = bus_pb2.TransactRequest(transaction_id=b"fedcba9876543210", delays=[{"to
 SCHEDULE = timers_pb2.Schedule(name="s", topic="out", cron="0 0 1 1 *")
 ADMINISTER = ("manage *",)
 
+LIST_SERVICES = reflection_pb2.ServerReflectionRequest(list_services="")
+REFLECTION_V1 = "v1.ServerReflection/ServerReflectionInfo"
 CALLS: dict[str, Call] = {
     "EventBus/Publish": Call(record("out"), ("publish out",)),
     "EventBus/PublishStream": Call(record("out"), ("publish out",)),
@@ -223,9 +226,8 @@ CALLS: dict[str, Call] = {
     "Health/Check": Call(health_pb2.HealthCheckRequest(), free="everybody"),
     "Health/List": Call(health_pb2.HealthListRequest(), free="everybody"),
     "Health/Watch": Call(health_pb2.HealthCheckRequest(), free="everybody"),
-    "ServerReflection/ServerReflectionInfo": Call(
-        reflection_pb2.ServerReflectionRequest(list_services=""), free="known"
-    ),
+    "ServerReflection/ServerReflectionInfo": Call(LIST_SERVICES, free="known"),
+    REFLECTION_V1: Call(LIST_SERVICES, free="known"),
 }
 
 
@@ -240,6 +242,9 @@ def methods() -> dict[str, Any]:
         for service in module.DESCRIPTOR.services_by_name.values():
             for method in service.methods:
                 found[f"{service.name}/{method.name}"] = method
+    found[REFLECTION_V1] = Descriptors().FindMethodByName(
+        f"grpc.reflection.{REFLECTION_V1}".replace("/", ".")
+    )
     return found
 
 
