@@ -15,7 +15,7 @@ SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase
   tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-quick test-slow test-slow-real test-slow-virtual test-secure release-check durations check check-quietly types types-macos types-windows format generate proto bench compose-test soak clean
+.PHONY: help help-all docs screenshots demo sim sim-sabotages drill drills test test-quick test-slow test-slow-real test-slow-virtual test-secure release-check durations check check-quietly types types-macos types-windows format generate proto bench compose-test kubernetes-test soak clean
 
 LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -136,6 +136,9 @@ sim-sabotages: $(READY) ### the names of the planted bugs that `make sim SABOTAG
 
 compose-test: $(READY) ### three nodes in containers lose their leader (needs Docker)
 	@$(BIN)/python -m holdfast.chaos.compose_test
+
+kubernetes-test: $(READY) ### follow the manual in a real cluster, under load: CONTEXT=name [KUBERNETES_ARGS="--rollouts 10"]
+	@$(BIN)/python -m holdfast.chaos.kubernetes --context "$(CONTEXT)" $(KUBERNETES_ARGS)
 
 soak: $(READY) ### use every feature for MINUTES=30, and check that nothing grows, stops or gets lost
 	@$(BIN)/python -m holdfast.chaos.soak $(if $(MINUTES),--minutes $(MINUTES))

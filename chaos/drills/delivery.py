@@ -357,7 +357,7 @@ class _Run:
         found.copies = await at_rest.redriven(self._bus)
         history.events += [*found.letters, *found.copies]
         for topic in (rules.FEED, rules.DEAD, rules.NOTICES):
-            await read_replicas(scene.target, topic, history)
+            await read_replicas(scene.target.endpoints, topic, history)
         found.sold = await asyncio.to_thread(outbox.sales, self._database)
         for value in found.sold:
             history.add(Keyed("shop", rules.NOTICES, value, value, _DAY_MS / 1_000, 0.0))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 
 import grpc
 
@@ -15,7 +16,9 @@ from holdfast.records import decode_batch
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 
 
-async def read_replicas(target: Target, topic: str, history: History, timeout: float = 30.0) -> None:
+async def read_replicas(
+    endpoints: Mapping[str, str], topic: str, history: History, timeout: float = 30.0
+) -> None:
     """Note a ``Replica`` of every partition and node.
 
     Each node is asked for its digests once it has applied all that is
@@ -26,9 +29,7 @@ async def read_replicas(target: Target, topic: str, history: History, timeout: f
         grpc.aio.AioRpcError: a node does not answer.
         DeadlineExceededError: a node knows no partition of the topic.
     """
-    channels = {
-        node: open_channel(address, options=CHANNEL_OPTIONS) for node, address in target.endpoints.items()
-    }
+    channels = {node: open_channel(address, options=CHANNEL_OPTIONS) for node, address in endpoints.items()}
     try:
         index = 0
         for channel in channels.values():

@@ -175,7 +175,7 @@ async def _play(drill: Drill, scene: Scene) -> None:
     await scene.until_drained()
     await drill.conclude(scene)
     await audit(scene)
-    await read_replicas(scene.target, scene.load.plan.topic, scene.history)
+    await read_replicas(scene.target.endpoints, scene.load.plan.topic, scene.history)
     scene.say("every replica has been read")
 
 

@@ -38,14 +38,17 @@ spec:
           args:
             - console
             - --listen=0.0.0.0:7480
-            - --endpoint=holdfast:7450
-            # Add the host name of your Ingress here.
+            # Add the host name of your Ingress in your overlay.
             - --allow-host=holdfast-console
+            - --allow-host=holdfast-console.$(NAMESPACE)
             - --allow-host=holdfast-console.$(NAMESPACE).svc
+            - --allow-host=holdfast-console.$(NAMESPACE).svc.cluster.local
           env:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
+            # Without a majority no pod is ready, and only the second name leads to the survivor.
+            - { name: HOLDFAST_ENDPOINTS, value: "holdfast:7450,holdfast-brokers:7450" }
           ports:
             - { name: http, containerPort: 7480 }
           readinessProbe:

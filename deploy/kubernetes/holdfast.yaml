@@ -138,15 +138,15 @@ spec:
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
+            # Backups and exports pass through /tmp. With an emptyDir there, `kubectl drain` would refuse the pod.
+            readOnlyRootFilesystem: false
             capabilities:
               drop: [ALL]
           volumeMounts:
             - { name: data, mountPath: /data }
-            - { name: scratch, mountPath: /tmp }
       containers:
         - name: broker
-          # Build the image from the Dockerfile, push it to your registry, and name it here and above.
+          # Build the image from the Dockerfile, push it to your registry, and name it in your overlay.
           image: holdfast:local
           args: [serve]
           env:
@@ -214,8 +214,6 @@ spec:
         - name: settings
           configMap:
             name: holdfast
-        - name: scratch
-          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -15,7 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from holdfast.certificates.chains import has_signed, is_authority, trusted_until
 from holdfast.common.key_kinds import fault_of_key_kind
-from holdfast.common.portability import mode_allows
+from holdfast.common.portability import how_to_hide, mode_allows
 
 #: A certificate is due for renewal this long before it expires.
 SOON = timedelta(days=30)
@@ -104,7 +104,7 @@ def _faults_of_key(cert: x509.Certificate, file: Path) -> list[str]:
         return [f"its key {file} cannot be read: {error.strerror}"]
     problems = []
     if mode_allows(status, stat.S_IRWXO):
-        problems.append(f"every user of this machine may read its key: chmod 600 {file}")
+        problems.append(f"every user of this machine may read its key: {how_to_hide(file)}")
     try:
         key = serialization.load_pem_private_key(content, password=None)
     except TypeError:

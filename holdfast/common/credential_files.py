@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from holdfast.common import tokens
-from holdfast.common.portability import mode_allows
+from holdfast.common.portability import how_to_hide, mode_allows
 from holdfast.common.text_files import decode_text
 from holdfast.errors import ConfigurationError
 
@@ -123,5 +123,5 @@ def _check_pair(cert: bytes, cert_path: Path, key: bytes, key_path: Path) -> Non
         raise ConfigurationError(f"the certificate {cert_path} cannot be used: {fault}")
     if mode_allows(key_path.stat(), stat.S_IRWXO):
         raise ConfigurationError(
-            f"every user of this machine may read the key {key_path}: chmod 600 {key_path}"
+            f"every user of this machine may read the key {key_path}: {how_to_hide(key_path)}"
         )

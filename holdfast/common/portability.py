@@ -31,6 +31,11 @@ def mode_allows(status: os.stat_result, permissions: int) -> bool:
     return sys.platform != "win32" and bool(status.st_mode & permissions)
 
 
+def how_to_hide(key: os.PathLike[str]) -> str:
+    """Say how to keep other users from reading a key. In a pod, chmod cannot change a mounted Secret."""
+    return f"chmod 600 {key} (on Kubernetes, mount its Secret with defaultMode: 0440 and an fsGroup)"
+
+
 @contextmanager
 def exclusive_lock(descriptor: int, *, wait: bool) -> Iterator[None]:
     """Lock an open file against other processes. The caller closes the file afterwards.

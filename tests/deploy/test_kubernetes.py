@@ -1,6 +1,7 @@
 """Checks the files for Kubernetes against its schemas, and acts them out with real brokers.
 
-No test runs Kubernetes. Loopback ports stand for the pods' names, and folders for their volumes.
+Only `make kubernetes-test` runs Kubernetes. Here, loopback ports stand for the pods' names, and folders for
+their volumes.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from holdfast.text.sizes import parse_size
 
 from .kit import ROOT, Process
 
-FILES = sorted((ROOT / "deploy/kubernetes").glob("*.yaml"))
+OVERLAYS = ROOT / "deploy/kustomize"
+FILES = [OVERLAYS / "worker/worker.yaml", *sorted((ROOT / "deploy/kubernetes").glob("*.yaml"))]
 OBJECTS = [each for file in FILES for each in yaml.safe_load_all(file.read_text())]
 BY_NAME = {(each["kind"], each["metadata"]["name"]): each for each in OBJECTS}
 STATEFUL_SET = BY_NAME["StatefulSet", "holdfast"]["spec"]
@@ -245,11 +247,23 @@ def test_maintenance_stops_only_the_named_pod():
     assert waiting.returncode == 1
 
 
-def test_the_manual_replaces_every_probe_for_tls():
-    page = (ROOT / "docs/operate/kubernetes.md").read_text()
-    probes = yaml.safe_load(re.search(r"```yaml(.*?)```", page, re.S)[1])
+def test_the_secure_overlay_replaces_every_probe():
+    patch = yaml.safe_load((OVERLAYS / "secure/brokers.yaml").read_text())
+    (container,) = patch["spec"]["template"]["spec"]["containers"]
+    probes = {name: probe for name, probe in container.items() if name.endswith("Probe")}
+    assert all(probe["grpc"] is None for probe in probes.values())
     checks = {name: probe["grpc"]["service"] for name, probe in CONTAINER.items() if name.endswith("Probe")}
     assert {name: probe["exec"]["command"][-1] for name, probe in probes.items()} == checks
+
+
+def test_a_drain_needs_no_leave_to_delete_local_data():
+    assert not [volume for volume in POD["volumes"] if "emptyDir" in volume]
+
+
+@pytest.mark.parametrize("file", ["secure/brokers.yaml", "secure-worker/worker.yaml"])
+def test_only_the_pods_group_may_read_a_mounted_key(file):
+    volumes = yaml.safe_load((OVERLAYS / file).read_text())["spec"]["template"]["spec"]["volumes"]
+    assert {volume["secret"]["defaultMode"] for volume in volumes} == {0o440}
 
 
 @pytest.mark.slow
@@ -257,10 +271,8 @@ def test_the_console_passes_its_probes_without_brokers(tmp_path):
     (container,) = BY_NAME["Deployment", "holdfast-console"]["spec"]["template"]["spec"]["containers"]
     port, no_broker = free_ports(2)
     line = " ".join(container["args"]).replace("$(NAMESPACE)", "shop")
-    line = line.replace("0.0.0.0:7480", f"127.0.0.1:{port}").replace(
-        "holdfast:7450", f"127.0.0.1:{no_broker}"
-    )
-    console = Process(line.split(), {}, port, tmp_path / "log")
+    line = line.replace("0.0.0.0:7480", f"127.0.0.1:{port}")
+    console = Process(line.split(), {"HOLDFAST_ENDPOINTS": f"127.0.0.1:{no_broker}"}, port, tmp_path / "log")
     try:
         console.start()
         console.wait_for_log("console: http")
@@ -270,7 +282,8 @@ def test_the_console_passes_its_probes_without_brokers(tmp_path):
                 client.get(
                     container[probe]["httpGet"]["path"], headers={"Host": "192.0.2.7:7480"}
                 ).raise_for_status()
-            client.get("/metrics", headers={"Host": "holdfast-console.shop.svc:7480"}).raise_for_status()
+            for domain in ("", ".shop", ".shop.svc", ".shop.svc.cluster.local"):
+                client.get("/metrics", headers={"Host": f"holdfast-console{domain}:7480"}).raise_for_status()
     finally:
         console.kill()
 

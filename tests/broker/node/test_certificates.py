@@ -67,6 +67,7 @@ def test_a_key_that_everybody_may_read(tmp_path: Path) -> None:
     tls = write(tmp_path / "n1")
     Path(tls["key"]).chmod(0o644)
     assert f"chmod 600 {tls['key']}" in str(refusal(tls))
+    assert "defaultMode: 0440" in str(refusal(tls))
 
 
 def test_an_encrypted_key(tmp_path: Path) -> None:

@@ -1,0 +1,1 @@
+"""``make kubernetes-test``: follows the manual for Kubernetes under load, in a real cluster."""
