@@ -8,10 +8,12 @@ from importlib.resources import files
 from pathlib import Path
 
 import pytest
-from google.protobuf import descriptor_pb2
+from google.protobuf import descriptor_pb2, message_factory
 from grpc_tools import protoc
 
 from holdfast.chaos import released
+from holdfast.errors import NoLeaderError
+from holdfast.rpc.node.status import to_status
 
 ROOT = Path(__file__).resolve().parents[2]
 PUBLIC = ROOT / "proto"
@@ -48,6 +50,21 @@ def test_go_and_java_need_no_options_of_their_own(
         assert (file.options.java_package, file.options.java_multiple_files) == ("holdfast.v1", True), (
             file.name
         )
+
+
+def test_the_shipped_files_decode_every_detail_of_an_error(tmp_path) -> None:
+    roots = [f"-I{PUBLIC}", f"-I{files('grpc_tools') / '_proto'}"]
+    sources = map(str, (PUBLIC / "google/rpc").glob("*.proto"))
+    out = tmp_path / "set"
+    assert protoc.main(["protoc", *roots, f"--descriptor_set_out={out}", "--include_imports", *sources]) == 0
+    types = message_factory.GetMessages(descriptor_pb2.FileDescriptorSet.FromString(out.read_bytes()).file)
+
+    sent = to_status(NoLeaderError("no leader", metadata={"field": "topic"})).SerializeToString()
+    details = types["google.rpc.Status"].FromString(sent).details
+    info, retry, request = (types[each.TypeName()].FromString(each.value) for each in details)
+    assert (info.domain, info.reason) == ("holdfast", "NO_LEADER")
+    assert retry.HasField("retry_delay")
+    assert request.field_violations[0].field == "topic"
 
 
 @pytest.fixture(scope="module")
