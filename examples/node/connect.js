@@ -22,8 +22,20 @@ function credentials({ HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_
 // Makes a gRPC target of one address, or of several IPv4 addresses with commas: gRPC uses the first that answers.
 const target = (addresses) => (addresses.includes(',') ? `ipv4:${addresses}` : addresses);
 
+// Returns a function that opens a new connection to the next of these addresses, also behind a load balancer.
+function inTurn(Service, addresses) {
+  const list = addresses.split(',');
+  const options = { 'grpc.use_local_subchannel_pool': 1, 'grpc.max_receive_message_length': 64 << 20 };
+  let opened = 0;
+  return () => new Service(list[opened++ % list.length], credentials(), options);
+}
+
+// Channel options that end a connection to a frozen broker after 15 seconds.
+const keepalives = { 'grpc.keepalive_time_ms': 10000, 'grpc.keepalive_timeout_ms': 5000 };
+
 // Channel options that have gRPC repeat Receive and Settle for about 20 seconds, which outlasts a change of leader.
 const retries = {
+  ...keepalives,
   'grpc.service_config': JSON.stringify({
     methodConfig: [{
       name: ['Receive', 'Settle'].map((method) => ({ service: 'holdfast.v1.EventBus', method })),
@@ -36,4 +48,4 @@ const retries = {
   }),
 };
 
-module.exports = { credentials, retries, target };
+module.exports = { credentials, inTurn, keepalives, retries, target };

@@ -10,7 +10,8 @@
 const path = require('path');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
-const { credentials } = require('./connect');
+const { credentials, inTurn, keepalives } = require('./connect');
+const { Member } = require('./member');
 
 const protos = path.join(__dirname, '..', '..', 'proto');
 const definition = protoLoader.loadSync(
@@ -82,60 +83,20 @@ function consume(bus, topic, group, count) {
 
 // The same as a member of a defined group: the broker keeps the order of each key, and brings back
 // what failed. The first try of every record fails here, to show it.
-function work(bus, topic, group, count) {
-  return new Promise((resolve, reject) => {
-    const stream = bus.Subscribe(deadline());
-    const slots = new Map(); // topic and partition -> what the broker calls it
-    const done = [];
-    const open = new Set(); // numbers of settles that are not durable yet
-    let number = 0;
-    let retried = 0;
-    let heartbeat;
-    const settled = (answer) => {
-      if (!answer) return;
-      for (const { error } of answer.refusals) reject(new Error(error.message));
-      for (const each of [answer.number, ...answer.also]) open.delete(each);
-      if (done.length === count && !open.size) stream.write({ leave: {} });
-    };
-    stream.on('error', reject);
-    stream.on('end', () => {
-      clearInterval(heartbeat);
-      resolve({ done, retried });
-    });
-    stream.on('data', (message) => {
-      if (message.kind === 'welcome') {
-        // Says that this program lives: what it works on stays its own.
-        heartbeat = setInterval(() => stream.write({ heartbeat: {} }), message.welcome.heartbeat_ms / 2);
-      } else if (message.kind === 'assignment') {
-        for (const part of message.assignment.partitions) slots.set(`${part.topic}/${part.partition}`, part.slot);
-      } else if (message.kind === 'delivery') {
-        settled(message.delivery.settled); // comes along when there is something to deliver
-        const { records, lease } = message.delivery;
-        const settle = { number: (number += 1), acks: [], nacks: [], credits: records.length };
-        for (const record of records) {
-          const slot = slots.get(`${record.topic}/${record.partition}`);
-          if (record.attempts === 0) {
-            retried += 1;
-            settle.nacks.push({ slot, lease, offset: record.offset, kind: 'NACK_KIND_RETRY', error: 'not yet' });
-          } else {
-            done.push(record.value.toString());
-            settle.acks.push({ slot, lease, base: record.offset, runs: [0, 1] }); // one run: 0 left out, 1 meant
-          }
-        }
-        open.add(number);
-        stream.write({ settle });
-      } else if (message.kind === 'settled') {
-        settled(message.settled);
-      }
-    });
-    const definition = {
-      topics: [topic],
-      ordering: 'ORDERING_KEY',
-      retry: { initial_ms: 20, max_ms: 100 },
-    };
-    const member_id = `node-${process.pid}`;
-    stream.write({ start: { group, protocol: 2, member_id, definition, concurrency: 4, credits: 4 } });
+async function work(address, topic, group, count) {
+  const done = new Set();
+  let retried = 0;
+  const definition = { topics: [topic], retry: { initial_ms: 20, max_ms: 100 } };
+  const member = new Member(group, definition, (record) => {
+    if (record.attempts === 0) {
+      retried += 1;
+      throw new Error('not yet');
+    }
+    done.add(record.value.toString());
+    if (done.size === count) member.stop();
   });
+  await member.run(inTurn(EventBus, address));
+  return { done: [...done], retried };
 }
 
 function replay(bus, topic) {
@@ -149,12 +110,12 @@ function replay(bus, topic) {
 }
 
 async function main([address, topic, group, count]) {
-  const connect = (Service) => new Service(address, credentials());
+  const connect = (Service) => new Service(address, credentials(), keepalives);
   const [bus, topics, cluster] = [EventBus, Topics, Cluster].map(connect);
   await call(topics, 'CreateTopic', { name: topic, partitions: 3, if_not_exists: true });
   const acks = await publish(bus, topic, Number(count));
   const consumed = await consume(bus, topic, group, Number(count));
-  const worked = await work(bus, topic, `${group}.${topic}`, Number(count));
+  const worked = await work(address, topic, `${group}.${topic}`, Number(count));
   const replayed = await replay(bus, topic);
   const status = await call(cluster, 'GetStatus', {});
   let refusal;

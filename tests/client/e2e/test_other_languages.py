@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from subprocess import PIPE
 from typing import Any
 
 import grpc
@@ -35,7 +36,7 @@ def node_modules(tmp_path_factory: pytest.TempPathFactory) -> None:
         )
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("node_modules")
 def test_node_publishes_consumes_with_acks_and_replays(tmp_path: Path) -> None:
@@ -73,6 +74,52 @@ def check_node_client(folder: Path, tmp_path: Path) -> None:
             assert seen["headers"] is True
             assert seen["refusal"] == "NOT_FOUND"
             assert seen["node"] == node
+
+
+#: Holds each record until its input ends, and stops after the record "last".
+MEMBER = """
+const grpc = require('@grpc/grpc-js');
+const options = { includeDirs: ['../../proto'], keepCase: true, longs: Number, defaults: true };
+const proto = require('@grpc/proto-loader').loadSync('holdfast/v1/bus.proto', options);
+const { EventBus } = grpc.loadPackageDefinition(proto).holdfast.v1;
+const released = require('events').once(process.stdin.resume(), 'end');
+const definition = { topics: ['t'], ack_timeout_ms: 12000 };
+const member = new (require('./member').Member)('g', definition, async ({ value }) => {
+  console.log(String(value));
+  await released;
+  if (String(value) === 'last') member.stop();
+});
+member.run(require('./connect').inTurn(EventBus, process.argv[1]));
+"""
+
+
+@pytest.mark.release
+@pytest.mark.timeout(300)
+@pytest.mark.usefixtures("node_modules")
+@pytest.mark.parametrize(("role", "fault"), [("leader", "kill"), ("follower", "pause")])
+def test_the_member_on_a_stream_reconnects_and_keeps_its_records(tmp_path, role, fault) -> None:
+    with LocalCluster(tmp_path) as cluster:
+        with holdfast.connect_sync(cluster.endpoints) as bus:
+            bus.create_topic("t", partitions=1)
+            # The second record waits for the first, so the offsets that the member holds have a gap.
+            for key, value in [(b"a", b"a"), (b"a", b"last"), (b"b", b"b"), (b"c", b"c")]:
+                bus.publish("t", value, key=key)
+        leader = cluster.brokers[cluster.wait_leader()]
+        used, *others = sorted(cluster.brokers.values(), key=lambda it: (it is leader) != (role == "leader"))
+        addresses = [broker.client_address for broker in (used, *others)]
+        command = ["node", "-e", MEMBER, ",".join(addresses)]
+        with subprocess.Popen(command, cwd=EXAMPLE, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as node:
+            try:
+                assert {node.stdout.readline() for _ in range(3)} == {"a\n", "b\n", "c\n"}
+                getattr(used, fault)()
+                later, said = node.communicate(timeout=60)  # The acks go to the lost broker first.
+            finally:
+                node.kill()
+                used.kill()
+        assert (node.returncode, later) == (0, "last\n"), said
+        assert "reconnecting" in said
+        with holdfast.connect_sync(addresses[1:]) as bus:
+            assert [lag.records for lag in bus.lag("g", linearizable=True)] == [0]
 
 
 @pytest.fixture(scope="module")
