@@ -4,10 +4,12 @@ import (
 	"context"
 	"os"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 )
@@ -25,6 +27,9 @@ var retries = grpc.WithDefaultServiceConfig(`{"methodConfig": [{
 	}
 }]}`)
 
+// keepalives end a connection to a frozen broker after 15 seconds. The program in service/ needs only 3.
+var keepalives = grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second})
+
 // brokers makes a resolver of addresses with commas between them. gRPC uses the first that answers.
 func brokers(addresses string) grpc.DialOption {
 	var state resolver.State
@@ -41,7 +46,7 @@ func connect(addresses string) (*grpc.ClientConn, error) {
 	const target = "brokers:///"
 	ca := os.Getenv("HOLDFAST_CA")
 	if ca == "" {
-		return grpc.NewClient(target, brokers(addresses), retries, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		return grpc.NewClient(target, brokers(addresses), retries, keepalives, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	}
 	tls, err := credentials.NewClientTLSFromFile(ca, "")
 	if err != nil {
@@ -49,7 +54,7 @@ func connect(addresses string) (*grpc.ClientConn, error) {
 	}
 	token := tokenFile(os.Getenv("HOLDFAST_TOKEN_FILE"))
 	return grpc.NewClient(
-		target, brokers(addresses), retries, grpc.WithTransportCredentials(tls), grpc.WithPerRPCCredentials(token),
+		target, brokers(addresses), retries, keepalives, grpc.WithTransportCredentials(tls), grpc.WithPerRPCCredentials(token),
 	)
 }
 

@@ -1,0 +1,118 @@
+package example;
+
+import static io.grpc.Status.Code.ABORTED;
+import static io.grpc.Status.Code.CANCELLED;
+import static io.grpc.Status.Code.DEADLINE_EXCEEDED;
+import static io.grpc.Status.Code.RESOURCE_EXHAUSTED;
+import static io.grpc.Status.Code.UNAVAILABLE;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import com.google.protobuf.ByteString;
+import holdfast.v1.EventBusGrpc;
+import holdfast.v1.EventBusGrpc.EventBusBlockingStub;
+import holdfast.v1.Ordering;
+import holdfast.v1.PublishRequest;
+import holdfast.v1.ReceiveRequest;
+import holdfast.v1.ReceiveResponse;
+import holdfast.v1.ReceivedRecord;
+import holdfast.v1.Record;
+import holdfast.v1.SettleRequest;
+import holdfast.v1.SettleResponse;
+import io.grpc.ManagedChannel;
+import io.grpc.Status;
+import io.grpc.StatusRuntimeException;
+import java.util.ArrayList;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executors;
+import java.util.function.BooleanSupplier;
+import java.util.function.Function;
+
+/** Publishes without duplicates, and consumes in order by key. Threads may share it. */
+record Bus(Connection connection) {
+  private static final Set<Status.Code> TRANSIENT =
+      Set.of(UNAVAILABLE, DEADLINE_EXCEEDED, ABORTED, RESOURCE_EXHAUSTED, CANCELLED);
+
+  /** Handles one record. If it throws, the group retries the record. */
+  interface Handler {
+    void handle(Record record) throws Exception;
+  }
+
+  /** Stores a record once, however often it is sent with the same id. */
+  void publish(String topic, String id, Record record) throws InterruptedException {
+    var request = PublishRequest.newBuilder().setTopic(topic).addRecords(record);
+    request.addIdempotencyKeys(ByteString.copyFromUtf8(id));
+    call(stub -> stub.publish(request.build()));
+  }
+
+  /** Handles each key's records in order. When told to stop, finishes those that have begun. */
+  void consume(String topic, String group, Handler handler, BooleanSupplier stopping)
+      throws InterruptedException {
+    var request = ReceiveRequest.newBuilder().setGroup(group).setMaxRecords(16).setWaitMs(1000);
+    request.getDefinitionBuilder().addTopics(topic).setOrdering(Ordering.ORDERING_KEY);
+    while (!stopping.getAsBoolean()) {
+      // A retry has the same id, so it gets the records of a lost response.
+      request.setRequestId(UUID.randomUUID().toString());
+      ReceiveResponse response = call(stub -> stub.receive(request.build()));
+      if (response.hasNotice()) {
+        System.err.println("the broker warns: " + response.getNotice().getText());
+      }
+      logRefusals(response.getSettled());
+      request.setSettle(handleAll(response, handler)); // The next call carries these outcomes.
+    }
+    logRefusals(call(stub -> stub.settle(request.getSettle())));
+  }
+
+  /** Runs the records at once, because their keys differ, and extends their leases meanwhile. */
+  private SettleRequest handleAll(ReceiveResponse response, Handler handler)
+      throws InterruptedException {
+    var threads = Executors.newCachedThreadPool();
+    var runs = new ArrayList<CompletableFuture<SettleRequest>>();
+    var leases = SettleRequest.newBuilder();
+    for (ReceivedRecord it : response.getRecordsList()) {
+      leases.addExtensionsBuilder().setToken(it.getToken()).setByMs(response.getAckTimeoutMs());
+      runs.add(CompletableFuture.supplyAsync(() -> run(handler, it), threads));
+    }
+    threads.shutdown();
+    while (!threads.awaitTermination(response.getAckTimeoutMs() / 3, MILLISECONDS)) {
+      logRefusals(call(stub -> stub.settle(leases.build())));
+    }
+    var outcomes = SettleRequest.newBuilder();
+    runs.forEach(run -> outcomes.mergeFrom(run.join()));
+    return outcomes.build();
+  }
+
+  private static SettleRequest run(Handler handler, ReceivedRecord it) {
+    var outcome = SettleRequest.newBuilder();
+    try {
+      handler.handle(it.getRecord());
+      outcome.addAcks(it.getToken());
+    } catch (Exception error) {
+      outcome.addNacksBuilder().setToken(it.getToken()).setError(error.toString());
+    }
+    return outcome.build();
+  }
+
+  private static void logRefusals(SettleResponse response) {
+    response.getRefusedList().forEach(it -> System.err.println("the broker refused: " + it));
+  }
+
+  /** Makes up to 30 attempts, each with another channel. A frozen broker costs 3 seconds. */
+  private <R> R call(Function<EventBusBlockingStub, R> send) throws InterruptedException {
+    ManagedChannel channel = null;
+    for (int attempt = 1; ; attempt++) {
+      channel = connection.channel(channel);
+      try {
+        return send.apply(EventBusGrpc.newBlockingStub(channel).withDeadlineAfter(3, SECONDS));
+      } catch (StatusRuntimeException error) {
+        if (!TRANSIENT.contains(error.getStatus().getCode()) || attempt == 30) {
+          throw error;
+        }
+        System.err.println("retrying: " + error.getMessage());
+      }
+      Thread.sleep(attempt * 100L);
+    }
+  }
+}

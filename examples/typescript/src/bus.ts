@@ -1,0 +1,83 @@
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { type CallOptions, type requestCallback, type ServiceError, status } from '@grpc/grpc-js';
+import type { Connection } from './connection.js';
+import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
+import type { FailedRecordInput } from './generated/holdfast/v1/FailedRecord.js';
+import type { ReceiveResponse } from './generated/holdfast/v1/ReceiveResponse.js';
+import type { Record, RecordInput } from './generated/holdfast/v1/Record.js';
+import type { SettleRequestInput } from './generated/holdfast/v1/SettleRequest.js';
+import type { SettleResponse } from './generated/holdfast/v1/SettleResponse.js';
+
+/** Handles one record. If it throws, the group retries the record. */
+export type Handler = (record: Record) => Promise<void>;
+type Send<R> = (stub: EventBusClient, options: CallOptions, done: requestCallback<R>) => void;
+
+const TRANSIENT = ['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'ABORTED', 'RESOURCE_EXHAUSTED', 'CANCELLED'];
+
+export class Bus {
+  constructor(private readonly connection: Connection) {}
+
+  /** Stores a record once, however often it is sent with the same id. */
+  async publish(topic: string, id: string, record: RecordInput): Promise<void> {
+    const request = { topic, records: [record], idempotencyKeys: [Buffer.from(id)] };
+    await this.call((stub, options, done) => stub.Publish(request, options, done));
+  }
+
+  /** Handles each key's records in order. When told to stop, finishes the records that have begun. */
+  async consume(topic: string, group: string, handle: Handler, stop: AbortSignal): Promise<void> {
+    const definition = { topics: [topic], ordering: 'ORDERING_KEY' as const };
+    let settle: SettleRequestInput = {};
+    while (!stop.aborted) {
+      // A retry has the same id, so it gets the records of a lost response.
+      const request = { group, definition, settle, maxRecords: 16, waitMs: 1000, requestId: randomUUID() };
+      const response = await this.call<ReceiveResponse>((stub, ...rest) => stub.Receive(request, ...rest));
+      if (response.notice) console.error('the broker warns:', response.notice.text);
+      logRefusals(response.settled);
+      settle = await this.handleAll(response, handle); // The next call carries these outcomes.
+    }
+    await this.settle(settle);
+  }
+
+  /** Runs the records at once, because their keys differ, and extends their leases meanwhile. */
+  private async handleAll({ records, ackTimeoutMs }: ReceiveResponse, handle: Handler) {
+    const extensions = records.map(({ token }) => ({ token, byMs: ackTimeoutMs }));
+    const timer = setInterval(() => this.settle({ extensions }).catch(console.error), ackTimeoutMs / 3);
+    const acks: string[] = [];
+    const nacks: FailedRecordInput[] = [];
+    const runs = records.map(async ({ record, token }) => {
+      try {
+        await handle(record!);
+        acks.push(token);
+      } catch (error) {
+        nacks.push({ token, error: String(error) });
+      }
+    });
+    await Promise.all(runs);
+    clearInterval(timer);
+    return { acks, nacks };
+  }
+
+  private async settle(request: SettleRequestInput): Promise<void> {
+    logRefusals(await this.call<SettleResponse>((stub, ...rest) => stub.Settle(request, ...rest)));
+  }
+
+  /** Makes up to 30 attempts. Each has a deadline and another channel, so a frozen broker costs 3 seconds. */
+  private async call<R>(send: Send<R>): Promise<R> {
+    for (let attempt = 1, stub = this.connection.stub(); ; attempt++, stub = this.connection.stub(stub)) {
+      try {
+        return await new Promise<R>((resolve, reject) => {
+          send(stub, { deadline: Date.now() + 3000 }, (error, it) => (error ? reject(error) : resolve(it!)));
+        });
+      } catch (error) {
+        if (!TRANSIENT.includes(status[(error as ServiceError).code]) || attempt === 30) throw error;
+        console.error('retrying:', String(error));
+      }
+      await sleep(attempt * 100);
+    }
+  }
+}
+
+function logRefusals(response: SettleResponse | null): void {
+  for (const { token, error } of response?.refused ?? []) console.error('refused:', error?.message, token);
+}

@@ -1,0 +1,54 @@
+import { readFileSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
+import { fileURLToPath } from 'node:url';
+import * as grpc from '@grpc/grpc-js';
+import { loadSync } from '@grpc/proto-loader';
+import type { ProtoGrpcType } from './generated/bus.js';
+import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
+
+// These options must match those of the script "generate" in package.json.
+const proto = loadSync('holdfast/v1/bus.proto', {
+  includeDirs: [fileURLToPath(new URL('../../../proto', import.meta.url))],
+  longs: Number,
+  enums: String,
+  defaults: true,
+});
+const { EventBus } = (grpc.loadPackageDefinition(proto) as unknown as ProtoGrpcType).holdfast.v1;
+
+/** Keeps a channel to one broker at a time. */
+export class Connection {
+  readonly #addresses: string[];
+  readonly #credentials: grpc.ChannelCredentials;
+  #stub?: EventBusClient;
+  #opened = 0;
+
+  /** Reads HOLDFAST_ENDPOINTS and, for TLS with a token, HOLDFAST_CA and HOLDFAST_TOKEN_FILE. */
+  constructor({ HOLDFAST_ENDPOINTS = '', HOLDFAST_CA, HOLDFAST_TOKEN_FILE = '' } = process.env) {
+    this.#addresses = HOLDFAST_ENDPOINTS.split(',');
+    this.#credentials = HOLDFAST_CA
+      ? grpc.credentials.createSsl(readFileSync(HOLDFAST_CA)).compose(tokenFile(HOLDFAST_TOKEN_FILE))
+      : grpc.credentials.createInsecure();
+  }
+
+  /** Returns the current stub. If that is the failed one, opens a new channel to the next address. */
+  stub(failed?: EventBusClient): EventBusClient {
+    if (!this.#stub || this.#stub === failed) {
+      failed?.close();
+      const address = this.#addresses[this.#opened++ % this.#addresses.length];
+      this.#stub = new EventBus(address.trim(), this.#credentials, {
+        'grpc.use_local_subchannel_pool': 1, // Otherwise the new channel can reuse the old connection.
+        'grpc.max_receive_message_length': 64 << 20,
+      });
+    }
+    return this.#stub;
+  }
+}
+
+/** Reads the token for each call, so that a renewed token takes effect at once. */
+function tokenFile(file: string): grpc.CallCredentials {
+  return grpc.credentials.createFromMetadataGenerator((_, done) => {
+    readFile(file, 'utf8')
+      .then((token) => grpc.Metadata.fromHttp2Headers({ authorization: `Bearer ${token.trim()}` }))
+      .then((metadata) => done(null, metadata), done);
+  });
+}
