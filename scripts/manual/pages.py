@@ -13,7 +13,7 @@ _CODE = re.compile(r"`[^`]+`")
 _TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
 _IMAGES = {".png", ".svg"}
 #: A folder's page lists only files of these kinds, which leaves out what a compiler has put there.
-_LISTED = {".go", ".js", ".md", ".proto", ".py", ".sh", ".toml", ".txt", ".yaml", ".yml"}
+_LISTED = {".go", ".java", ".js", ".md", ".proto", ".py", ".sh", ".toml", ".ts", ".txt", ".yaml", ".yml"}
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 
 

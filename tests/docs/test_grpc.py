@@ -34,15 +34,14 @@ def channel_to(addresses):
     return grpc.insecure_channel(f"ipv4:{','.join(addresses)}", [("grpc.service_config", POLICY)])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_policy_stores_each_record_once_although_the_leader_is_killed(tmp_path):
     busy, killed = threading.Semaphore(0), threading.Event()
 
     def publish(number, addresses):
-        # Some publishers lose their connection to the leader, and the others get the errors of a follower.
-        first = number % len(addresses)
+        # Calls go to all brokers in turn, so some lose their connection, and others get a follower's error.
         offsets = {}
-        with channel_to(addresses[first:] + addresses[:first]) as channel:
+        with channel_to(addresses) as channel:
             bus = bus_pb2_grpc.EventBusStub(channel)
             while True:
                 is_last = killed.is_set()
