@@ -62,7 +62,7 @@ async def test_pages_ask_for_a_token_and_offer_only_what_it_allows(tmp_path):
                     assert (response.status_code, token[-20:] in response.text) == (200, False), path
                     found = [offer for offer in offers if offer in response.text]
                     assert found == (offers if identity == "admin" else []), (identity, path)
-                assert "Certificate ends" in (await http.get("/cluster")).text
+                assert "Certificate expires" in (await http.get("/cluster")).text
             assert (await http.post("/groups/billing/move", data={"to": "latest"})).status_code == 403
             await http.post("/sign-in", data={"token": await bus.create_token("nobody")})
             for path in ("/topics", "/groups", "/dead-letters", "/routing"):
