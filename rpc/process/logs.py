@@ -47,6 +47,8 @@ class _JournalHandler(logging.StreamHandler[TextIO]):
 
 
 def _goes_to_journal() -> bool:
+    if not sys.stderr:
+        return False
     # The variable is inherited by processes whose output is redirected, so the stream itself is compared.
     stream = os.fstat(2)
     return os.environ.get("JOURNAL_STREAM") == f"{stream.st_dev}:{stream.st_ino}"

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NoReturn
 
 import grpc
 
@@ -164,10 +164,10 @@ def _configuration(files: Files) -> grpc.ServerCertificateConfiguration:
 def _bound(address: Address, add: Callable[[], int], what: str = "") -> Address:
     try:
         port = add()
-    except RuntimeError as error:
-        raise _why(address, what) from error
+    except RuntimeError:
+        port = 0
     if port == 0:
-        raise _why(address, what)
+        _raise_bind_error(address, what)
     return Address(address.host, port)
 
 
@@ -182,7 +182,7 @@ def _free(address: Address) -> int:
             return int(probe.getsockname()[1])
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
-            raise _why(address) from error
+            _raise_bind_error(address)
         return 0
 
 
@@ -198,17 +198,17 @@ def _listening(address: Address) -> Iterator[socket.socket]:
         yield probe
 
 
-def _why(address: Address, what: str = "") -> ConfigurationError | PortInUseError:
-    """gRPC says only that it failed; the plain socket call says why."""
+def _raise_bind_error(address: Address, what: str = "") -> NoReturn:
+    """Raise the reason that a plain socket gives, because gRPC says only that it failed."""
     try:
         with _listening(address):
             pass
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
-            return ConfigurationError(
+            raise ConfigurationError(
                 f"cannot listen on {address}{what}: {error.strerror or error}", metadata={"field": "listen"}
-            )
-    return PortInUseError(
+            ) from error
+    raise PortInUseError(
         f"cannot listen on {address}{what}: port {address.port} is in use; stop the process that has it, "
         "or choose another with --listen",
         metadata={"port": str(address.port)},

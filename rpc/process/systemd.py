@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import socket
@@ -12,6 +13,13 @@ logger = logging.getLogger("holdfast.systemd")
 
 #: ``EX_CONFIG`` of sysexits.h. The unit names this status in ``RestartPreventExitStatus``.
 MISCONFIGURED = 78
+#: These causes can end by themselves: an address or DNS that is late after a boot, a held lock, a full disk.
+_TRANSIENT = {errno.EADDRNOTAVAIL, socket.EAI_AGAIN, errno.EWOULDBLOCK, errno.ENOSPC, errno.EDQUOT}
+
+
+def is_transient(error: BaseException) -> bool:
+    """Tell whether a later start may succeed with the same settings."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno in _TRANSIENT
 
 
 def is_supervised() -> bool:

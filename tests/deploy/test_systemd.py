@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import errno
 import logging
 import os
 import re
@@ -18,9 +19,12 @@ import pytest
 from holdfast.certificates import Authority
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
+from holdfast.common.members import Address
 from holdfast.errors import ConfigurationError, DataDirectoryError, PortInUseError
 from holdfast.rpc import settings
-from holdfast.rpc.process import logs
+from holdfast.rpc.process import logs, server
+from holdfast.storage.data_directory import DataDirectory
+from holdfast.storage.directory_lock import DirectoryLock
 
 from .kit import ROOT, Process
 
@@ -155,6 +159,41 @@ def test_only_systemd_gets_another_status_for_a_lasting_mistake(error, final, mo
     monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid()))
     assert (str(run(["serve"])) in unit["Service"]["RestartPreventExitStatus"].split()) == final
     assert capsys.readouterr().err.count("the cause") == 3
+
+
+@pytest.mark.parametrize(
+    ("cause", "status"),
+    [
+        (OSError(errno.EADDRNOTAVAIL, "the network is not up yet"), 1),
+        (socket.gaierror(socket.EAI_AGAIN, "DNS does not answer yet"), 1),
+        (socket.gaierror(socket.EAI_NONAME, "the name is misspelt"), 78),
+        (OSError(errno.EACCES, "the port is privileged"), 78),
+    ],
+)
+def test_systemd_retries_an_address_that_may_come_later(cause, status, monkeypatch):
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid()))
+    monkeypatch.setattr(server, "_listening", Mock(side_effect=cause))
+    refusing = Mock(add_insecure_port=Mock(side_effect=RuntimeError))
+    monkeypatch.setattr(settings, "load", lambda *_, **__: server.bind(refusing, Address("host1", 7450)))
+    assert run(["serve"]) == status
+
+
+def test_systemd_retries_a_data_directory_that_is_in_use(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid()))
+    monkeypatch.setattr(settings, "load", lambda *_, **__: DataDirectory(tmp_path))
+    lock = DirectoryLock(tmp_path)
+    status = run(["serve"])
+    lock.release()
+    assert status == 1
+    assert "in use" in " ".join(capsys.readouterr().err.split())
+
+
+def test_a_closed_standard_error_is_not_the_journal(monkeypatch):
+    monkeypatch.setattr(sys, "stderr", None)
+    monkeypatch.setattr(logs, "os", Mock(fstat=Mock(side_effect=OSError(errno.EBADF, "closed"))))
+    assert not logs._goes_to_journal()
 
 
 @pytest.mark.parametrize("to_journal", [True, False])

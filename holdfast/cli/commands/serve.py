@@ -107,8 +107,8 @@ def serve(
 
         run(settings)
     except (ConfigurationError, DataDirectoryError) as error:
-        # Another start would fail too. Only systemd is told so, because scripts expect status 1.
-        if not systemd.is_supervised():
+        # Only systemd is told that another start would fail too, because scripts expect status 1.
+        if not systemd.is_supervised() or systemd.is_transient(error):
             raise
         report(error, as_json=as_json)
         raise typer.Exit(systemd.MISCONFIGURED) from None
