@@ -68,7 +68,7 @@ class LocalChannel:
         self._streams: set[LocalStream] = set()
         self._closed = False
 
-    def get_state(self) -> grpc.ChannelConnectivity:
+    def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         """See ``grpc.aio.Channel.get_state``."""
         return grpc.ChannelConnectivity.READY
 

@@ -41,6 +41,13 @@ async def test_handlers_publish_through_the_programs_own_client() -> None:
             assert (test.attempts("billing"), test.attempts("totals")) == ([1], [1])
 
 
+async def test_the_clients_background_reconnects_work_without_a_network() -> None:
+    async with TestBus(shop.bus):
+        endpoint = next(each for each in shop.bus._connected.endpoints if each.connected)
+        endpoint.reconnect()
+        assert endpoint.reached
+
+
 async def test_a_topic_that_nobody_created_fails_as_in_production() -> None:
     bus = holdfast.connect("broker.invalid:7450")
 
