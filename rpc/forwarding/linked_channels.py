@@ -60,7 +60,7 @@ class LinkedChannels:
             if member.client == address and member.peer and (host := self._host_of(member.node_id)):
                 name, port = Address.parse(address)
                 # Two names may stand for separate networks for clients and brokers.
-                if host != name == Address.parse(member.peer).host:
+                if name == Address.parse(member.peer).host and name != host:
                     return member, str(Address(host, port))
         return None, ""
 

@@ -26,10 +26,12 @@ STALE = "127.0.0.2"
 async def leader(request, tmp_path, monkeypatch):
     monkeypatch.setattr(linked_channels, "_ANSWER_S", 30)
     files, channels = {}, None
-    if request.param == "tls":
-        files = secure.tls(tmp_path / "n1", secure.AUTHORITY.issue_broker("n1")) | {"only": True}
+    if request.param != "plain":
+        # Without the leader's name, its certificate must list its host.
+        name, listed = ("n1", []) if request.param == "tls" else (None, [request.param])
+        files = secure.tls(tmp_path / "n1", secure.AUTHORITY.issue_broker("n1", listed)) | {"only": True}
         own = Tls(**secure.tls(tmp_path / "n2", secure.AUTHORITY.issue_broker("n2")))
-        channels = SecureChannels(Certificates(own, "n2"), lambda _: "n1", only=True)
+        channels = SecureChannels(Certificates(own, "n2"), lambda _: name, only=True)
     async with Broker(make(node_id="n1", listen="127.0.0.1:0", data_dir=tmp_path / "d", tls=files)) as broker:
         await eventually(lambda: broker.bridge.progress.history)
         address = f"{STALE}:{Address.parse(broker.client_address).port}"
@@ -55,6 +57,14 @@ async def test_calls_go_to_the_address_of_the_link_as_soon_as_there_is_one(leade
     leader.hosts["n1"] = "127.0.0.1"
     assert await leader.answers(channel)
     assert await channel.to(leader.address) is await channel.to(leader.address)
+    await channel.close()
+
+
+@pytest.mark.parametrize(("leader", "accepted"), [(STALE, True), ("127.0.0.1", False)], indirect=["leader"])
+async def test_a_certificate_must_list_the_leaders_host_and_not_the_address_of_the_link(leader, accepted):
+    leader.hosts["n1"] = "127.0.0.1"
+    channel = leader.follow()
+    assert await leader.answers(channel) == accepted
     await channel.close()
 
 
