@@ -31,5 +31,5 @@ lint:
       - proto/holdfast/v1/records.proto
       - proto/internal/holdfast/v1/log.proto
 breaking:
-  # Fields and names may be added; whatever was sent or stored before must still parse.
-  use: [WIRE_JSON]
+  # Whatever was sent or stored before must still parse, and code that uses generated stubs must still compile.
+  use: [FILE]

@@ -99,10 +99,13 @@ def test_buf_finds_nothing_that_breaks_the_last_release(buf, tmp_path) -> None:
     release = released.source(released.LAST_RELEASE)
     assert buf("breaking", "--against", release) == (0, "")
 
-    # The same check refuses a renamed field, so the rules in buf.yaml are in force.
+    # The same check refuses a renamed field and a removed call, so the rules in buf.yaml are in force.
     shutil.copy(ROOT / "buf.yaml", tmp_path)
     records = shutil.copytree(PUBLIC, tmp_path / "proto") / "holdfast/v1/records.proto"
     records.write_text(records.read_text().replace("uint32 attempts =", "uint32 tries ="))
+    bus = records.with_name("bus.proto")
+    bus.write_text(bus.read_text().replace("rpc GetCut(", "// rpc GetCut("))
     status, said = buf("breaking", tmp_path, "--against", release)
     assert status != 0
     assert "attempts" in said
+    assert "GetCut" in said
