@@ -39,7 +39,7 @@ class Bus:
         return bus_pb2_grpc.EventBusStub(grpc.secure_channel(address, credentials, options))
 
     def call(self, method, request):
-        timeout = None if "no-deadline" in MISTAKES else ATTEMPT_SECONDS
+        timeout = None if MISTAKES & {"no-deadline", f"no-{method.lower()}-deadline"} else ATTEMPT_SECONDS
         while True:
             try:
                 return getattr(self._stub, method)(request, timeout=timeout)
@@ -100,7 +100,7 @@ def consume(bus, stopping):
                 group=os.environ["GROUP"],
                 max_records=10,
                 wait_ms=1000,
-                request_id=uuid.uuid4().hex,
+                request_id="" if "no-request-id" in MISTAKES else uuid.uuid4().hex,
                 settle=outcomes,
             )
             outcomes = handle_all(bus, pool, bus.call("Receive", request))

@@ -1,9 +1,9 @@
-"""Carries the program's connections, so that the drill can see which broker it uses and can lose answers."""
+"""Carries the program's connections, so that the drill can balance them and can lose answers."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,7 +14,6 @@ _HOST = "127.0.0.1"
 
 @dataclass(eq=False, slots=True)
 class _Connection:
-    node: str
     program: asyncio.StreamWriter
     broker: asyncio.StreamWriter
     loses_answers: bool = False
@@ -25,14 +24,9 @@ class _Connection:
 
 
 class Gateway:
-    """Forwards TCP to the brokers, whose ports it gets by their node ids.
-
-    Attributes:
-        sent: the bytes that the program has sent to each broker.
-    """
+    """Forwards TCP to the brokers, whose ports it gets by their node ids."""
 
     def __init__(self, ports: Mapping[str, int]) -> None:
-        self.sent: Counter[str] = Counter()
         self._ports = ports
         self._servers: list[asyncio.Server] = []
         self._connections: set[_Connection] = set()
@@ -74,7 +68,7 @@ class Gateway:
         else:
             program.transport.abort()
             return
-        connection = _Connection(node, program, broker)
+        connection = _Connection(program, broker)
         self._connections.add(connection)
         await asyncio.gather(
             self._pump(connection, requests, broker), self._pump(connection, answers, program)
@@ -86,9 +80,7 @@ class Gateway:
     ) -> None:
         with suppress(OSError):  # The cut below tells the other end.
             while data := await source.read(1 << 16):
-                if sink is connection.broker:
-                    self.sent[connection.node] += len(data)
-                elif connection.loses_answers:
+                if connection.loses_answers and sink is connection.program:
                     continue
                 sink.write(data)
                 await sink.drain()

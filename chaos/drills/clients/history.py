@@ -14,7 +14,7 @@ class Step(Enum):
     """Names the steps of a run. Each value completes the words "while the drill"."""
 
     START = "waited for the first records"
-    FREEZE_USED = "froze the broker that the program used"
+    FREEZE_FOLLOWER = "froze a follower"
     FREEZE_LEADER = "froze the leader"
     LOSE_ANSWERS = "lost answers and cut the connections"
     KILL_LEADER = "killed the leader"
@@ -26,7 +26,7 @@ class Step(Enum):
     @property
     def is_fault(self) -> bool:
         """Tell whether a correct client can lose a lease in this step."""
-        return self in (Step.FREEZE_USED, Step.FREEZE_LEADER, Step.LOSE_ANSWERS, Step.KILL_LEADER)
+        return self in (Step.FREEZE_FOLLOWER, Step.FREEZE_LEADER, Step.LOSE_ANSWERS, Step.KILL_LEADER)
 
 
 @dataclass(slots=True)

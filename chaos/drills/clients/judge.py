@@ -125,9 +125,11 @@ def _pause(history: History, limit: float) -> tuple[str, str]:
     seen = f"{seconds:.1f} s in {work}, while the drill {step.value} (limit {limit:g} s)"
     if seconds <= limit:
         return seen, ""
-    if step in (Step.FREEZE_USED, Step.FREEZE_LEADER):
+    if step in (Step.FREEZE_FOLLOWER, Step.FREEZE_LEADER):
         return seen, "calls wait for a frozen broker. Give each attempt a deadline, then use a new connection"
-    return seen, "the program waits too long before it retries, or repeats Receive with a new request_id"
+    if (step, work) == (Step.LOSE_ANSWERS, "consuming"):
+        return seen, "a repeated Receive has no request_id, or a new one. Send the same id in each attempt"
+    return seen, "the program waits too long before it retries"
 
 
 def pauses(history: History, now: float | None = None) -> Iterator[tuple[float, str, Step]]:

@@ -24,6 +24,8 @@ _TOPIC, _GROUP, _IDENTITY = "orders", "billing", "client"
 _KEYS = ("ada", "bob", "cyd", "dee")
 #: With this ack timeout, a lease outlasts an attempt that waits for a frozen broker.
 _FAULT_LEASE_SECONDS = 8.0
+#: Brokers allow no longer ack timeout.
+_LONGEST_LEASE_SECONDS = 86_400.0
 #: So many records make a client that takes the brokers in turn call each of them.
 _RECORDS_OF_STEP = 4
 _TICK_SECONDS = 0.1
@@ -91,7 +93,9 @@ class _Drill:
         await self._serve()
         await self._drain()
 
-        await self._freeze(Step.FREEZE_USED, self.gateway.sent.most_common(1)[0][0])
+        # The program may publish through one broker and consume through another, so each one freezes.
+        for follower in (await self._followers_first())[:-1]:
+            await self._freeze(Step.FREEZE_FOLLOWER, follower)
         await self._freeze(Step.FREEZE_LEADER, await self._leader())
         await self._lose_answers()
         self._begin(Step.KILL_LEADER)
@@ -111,9 +115,8 @@ class _Drill:
             self.history.stored.append((key, value))
 
     async def _environment(self) -> dict[str, str]:
-        # Most clients use the first address, so a follower comes first. The leader has its own step.
-        leader = await self._leader()
-        nodes = sorted(self._cluster.brokers, key=lambda node: node == leader)
+        # A client that takes the addresses in turn then meets each freeze.
+        nodes = await self._followers_first()
         pools = [nodes] if self._options.balancer else [[node] for node in nodes]
         addresses = [await self.gateway.listen(pool) for pool in pools]
         environment = {"HOLDFAST_ENDPOINTS": ",".join(addresses), "TOPIC": _TOPIC, "GROUP": _GROUP}
@@ -151,6 +154,8 @@ class _Drill:
 
     async def _lose_answers(self) -> None:
         self._begin(Step.LOSE_ANSWERS)
+        # A client that waits for the leases of a lost response must exceed the longest pause.
+        await self._define_group(min(self._options.max_pause + _FAULT_LEASE_SECONDS, _LONGEST_LEASE_SECONDS))
         stored = await self._count_stored()
         self.gateway.lose_answers()
         first, *_ = [self._give(_KEYS[0]) for _ in range(_RECORDS_OF_STEP)]
@@ -160,6 +165,7 @@ class _Drill:
         await asyncio.sleep(2 * _TICK_SECONDS)  # A waiting Receive gets the record, and loses its answer too.
         self.gateway.cut()
         await self._drain()
+        await self._define_group(_FAULT_LEASE_SECONDS)
 
     async def _fail(self) -> None:
         self._begin(Step.FAIL)
@@ -230,6 +236,10 @@ class _Drill:
 
     async def _leader(self) -> str:
         return await asyncio.to_thread(self._cluster.wait_leader)
+
+    async def _followers_first(self) -> list[str]:
+        leader = await self._leader()
+        return sorted(self._cluster.brokers, key=lambda node: node == leader)
 
     async def _count_stored(self) -> int:
         return sum(lag.end for lag in await self._bus.lag(_GROUP, linearizable=True))

@@ -83,7 +83,8 @@ WRONG = {
     ),
     "publishing pauses": (
         recorded(
-            Step.FREEZE_USED, "1 0 published 1, 1 0 started 1 0, 1 0 finished 1, 19 0 published 2, " + LATE
+            Step.FREEZE_FOLLOWER,
+            "1 0 published 1, 1 0 started 1 0, 1 0 finished 1, 19 0 published 2, " + LATE,
         ),
         "longest pause",
         "18.0 s in publishing",
@@ -92,6 +93,11 @@ WRONG = {
         recorded(Step.FREEZE_LEADER, PUBLISHED + "3 0 started 1 0, 4 0 finished 1, " + LATE),
         "longest pause",
         "17.0 s in consuming",
+    ),
+    "a lost response is not asked for again": (
+        recorded(Step.LOSE_ANSWERS, PUBLISHED + "3 0 started 1 0, 4 0 finished 1, " + LATE),
+        "longest pause",
+        "no request_id",
     ),
     "no last settle": (recorded(Step.STOP, TWICE), "clean stop", "Settle"),
     "signal ignored": (recorded(Step.STOP, GOOD, exit_status=None), "clean stop", "ignores the signal"),
@@ -113,8 +119,8 @@ def test_a_mistake_fails_its_property_alone_and_is_named(case):
 
 
 def test_a_pause_counts_while_it_lasts():
-    history = recorded(Step.FREEZE_USED, "3 0 published 1, 5 0 published 2")
-    assert max(pauses(history, now=15.0)) == (12.0, "consuming", Step.FREEZE_USED)
+    history = recorded(Step.FREEZE_FOLLOWER, "3 0 published 1, 5 0 published 2")
+    assert max(pauses(history, now=15.0)) == (12.0, "consuming", Step.FREEZE_FOLLOWER)
 
 
 @pytest.mark.parametrize(

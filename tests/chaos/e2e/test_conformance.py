@@ -37,13 +37,14 @@ def test_a_correct_client_passes_with_tls_behind_a_balancer():
     [
         ("no-idempotency-key", ["nothing stored twice: .* no idempotency key"]),
         ("no-deadline", ["longest pause: .* Give each attempt a deadline"]),
+        ("no-request-id", ["longest pause: .* no request_id"]),
         ("no-extension", ["attempts: .* does not extend its leases"]),
         ("no-last-settle", ["clean stop: .* sent their outcomes with Settle"]),
         (
             "early-ack",
             ["nothing lost: .* acks a record before", "order: .* acks a record before", "attempts: "],
         ),
-        ("no-retry", ["While the drill froze the broker .* ended with status 1. It must retry"]),
+        ("no-retry", ["While the drill froze a follower, .* ended with status 1. It must retry"]),
     ],
     ids=lambda value: value if isinstance(value, str) else "caught",
 )
@@ -52,6 +53,12 @@ def test_a_wrong_client_is_told_its_mistake(mistake, lines):
     assert len(failed) == len(lines)
     for line, pattern in zip(failed, lines, strict=True):
         assert re.match(pattern, line)
+
+
+def test_each_connection_of_a_client_meets_a_frozen_broker():
+    # The balancer gives the client's publisher and its consumer different brokers.
+    [line], _ = drill([*CLIENT, "no-publish-deadline"], "--balancer")
+    assert re.match("longest pause: .* in publishing, .* Give each attempt a deadline", line)
 
 
 def test_a_program_that_never_begins_is_reported_with_its_stderr():
