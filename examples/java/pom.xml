@@ -53,7 +53,9 @@
           </sourceDirectories>
           <!-- These files suffice to publish and consume. For the whole API, include holdfast/v1/*.proto. -->
           <includes>
-            <include>holdfast/v1/{bus,errors,records}.proto</include>
+            <include>holdfast/v1/bus.proto</include>
+            <include>holdfast/v1/errors.proto</include>
+            <include>holdfast/v1/records.proto</include>
           </includes>
           <binaryMavenPlugins>
             <binaryMavenPlugin>

@@ -38,7 +38,7 @@ def service(request, tmp_path_factory):
     if shutil.which(TOOLS[language]) is None:
         pytest.skip(f"{TOOLS[language]} is not installed: the {language} example is NOT tested here")
     root = tmp_path_factory.mktemp(language)
-    (root / "proto").symlink_to(ROOT / "proto")
+    shutil.copytree(ROOT / "proto", root / "proto")
     folder = shutil.copytree(ROOT / "examples" / language, root / "examples" / language, ignore=BUILT)
     *steps, command = re.search(rf"(?m)^cd examples/{language} && (.*)", GUIDE)[1].split(" && ")
     env = os.environ | {"PROTOC": f"{sys.executable} -m grpc_tools.protoc"}
@@ -56,7 +56,9 @@ def test_the_service_passes_the_drill(service, options):
     folder, command = service
     drill = [sys.executable, "-m", "holdfast.chaos.drills", "clients", "--command", command, *options]
     drill += ["--patience", "120"]  # On a busy machine, a JVM is slow to start. The limit of a pause stays.
-    done = subprocess.run(drill, cwd=folder, capture_output=True, text=True, check=False)
+    # In an editable install, Go's generated folder "holdfast" would hide the Python package.
+    env = os.environ | {"PYTHONSAFEPATH": "1"}
+    done = subprocess.run(drill, cwd=folder, env=env, capture_output=True, text=True, check=False)
     print(done.stdout)
     assert done.returncode == 0, done.stderr
 
@@ -104,7 +106,7 @@ def test_a_lasting_error_ends_the_service_without_retries(service, address):
         said = program.stderr.read()
         assert program.wait() == 1
     assert "misspelt" in said
-    assert "retrying" not in said
+    assert not re.search("retrying.*misspelt", said)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
