@@ -30,9 +30,8 @@ def test_package_links_are_relative(name: str) -> None:
 
 
 def test_every_direct_dependency_is_pinned_within_its_range() -> None:
-    pins = dict(
-        line.split("==") for line in (ROOT / "constraints.txt").read_text().splitlines() if "==" in line
-    )
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    pins = dict(line.partition(";")[0].split("==") for line in lines if "==" in line)
     versions = {_canonical(name): Version(version) for name, version in pins.items()}
     wanted = [*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["dev"]]
     for requirement in map(Requirement, wanted):
