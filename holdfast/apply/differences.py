@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 
 from holdfast import Client
 from holdfast.apply.kind import Change, Entries
-from holdfast.apply.kinds import KINDS
+from holdfast.apply.kinds import AUDIT_TRAIL, KINDS
 from holdfast.apply.toml_text import Keys, Table, dotted
 from holdfast.errors import HoldfastError
 
@@ -51,8 +51,9 @@ def why_left_out(keys: Keys, present: Entries) -> str:
 
 def unnamed(present: Entries, named: Entries, patterns: Sequence[str]) -> Iterator[Difference]:
     """Yield the entries of a cluster that match a pattern, and that no file names."""
-    for keys in with_names(present, patterns):
-        if keys not in named:
+    for keys, table in with_names(present, patterns).items():
+        # The audit trail is no drift while it is as the brokers created it.
+        if keys not in named and (table or keys != AUDIT_TRAIL):
             if reason := why_left_out(keys, present):
                 yield Difference(keys, "unchecked", f"no file names this entry, and {reason}")
             else:

@@ -21,6 +21,9 @@ from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import PARTITIONS, TOPIC_SETTINGS
 
+#: The brokers create this topic with their first audit record.
+AUDIT_TRAIL = ("topics", "holdfast.audit")
+
 
 class _Topics(Kind):
     remedy = "copy the topic with `holdfast repartition`, as docs/build/repartitioning.md describes"
@@ -41,7 +44,7 @@ class _Topics(Kind):
 
     def is_under_way(self, change: Change, present: Table | None) -> bool:
         # The first change of any run makes the brokers create this topic.
-        return change.before is None and change.keys[1] == "holdfast.audit"
+        return change.before is None and change.keys == AUDIT_TRAIL
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         return [(f"topic:{change.keys[1]}", "manage")]

@@ -67,6 +67,15 @@ async def test_the_plain_check_warns_of_all_that_was_added_by_hand(bus):
     assert await passes(bus, EXAMPLE, strict=False)
 
 
+async def test_the_audit_trail_is_no_drift_until_somebody_changes_it(bus):
+    await bus.erase(keys=["ada"], topics=["chores"])
+    await bus.topic("holdfast.audit")
+    assert await warnings(bus, EXAMPLE) == []
+    assert await passes(bus, EXAMPLE, strict=True)
+    await bus.change_topic("holdfast.audit", retention_ms="90d")
+    assert await warnings(bus, EXAMPLE) == ['topics."holdfast.audit": no file names this entry']
+
+
 async def test_values_that_follow_from_named_ones_are_no_difference():
     text = """topics = {a = {compact_after = "1h"}, dead = {}}
         groups.g = {patterns = "*", dead_letter = "dead", first_backoff = "5m", where = "json.a == 1"}"""
