@@ -27,6 +27,7 @@ from holdfast.errors import (
 from holdfast.storage import cursors, marks, topics
 from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
 from holdfast.storage.topics import TopicRow
+from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, log_pb2
 
 #: The offset reported for a key whose first occurrence is in the same operation.
@@ -162,9 +163,7 @@ def _shorten(context: EntryContext) -> None:
 
 def takes_no_keys(topic: str) -> FailedPreconditionError:
     return FailedPreconditionError(
-        f"topic {topic!r} takes no idempotency keys; give it a window first: "
-        f"holdfast topic update {topic} --idempotency-ttl 1h",
-        metadata={"field": "idempotency_keys", "topic": topic},
+        idempotency_ttl_advice(topic), metadata={"field": "idempotency_keys", "topic": topic}
     )
 
 

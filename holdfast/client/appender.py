@@ -35,6 +35,7 @@ from holdfast.errors import (
     UnknownPartitionError,
 )
 from holdfast.records import Headers, encode_batch, partition_for
+from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, topics_pb2
 from holdfast.v1.methods import EventBus, Topics
 
@@ -235,10 +236,7 @@ class Appender:
                 batch.base_sequence = self._sequences.get(partition, 0)
         # A broker that does not know idempotency keys would pass over them: its topics have no time for them.
         if not request.producer_id and not self._key_seconds:
-            raise FailedPreconditionError(
-                f"topic {self._topic!r} takes no idempotency keys; to enable them, run: "
-                f"holdfast topic update {self._topic} --idempotency-ttl 1h"
-            )
+            raise FailedPreconditionError(idempotency_ttl_advice(self._topic))
         return request
 
     def _refused(self, error: HoldfastError, record: NewRecord) -> HoldfastError:

@@ -37,3 +37,12 @@ def pause_advice(group: str, topic: str, partition: int, offset: int, reason: st
     """Explain why a partition is paused and what to do; None if the member asked for the pause."""
     why = _PAUSES.get(reason)
     return why and f"{topic}[{partition}] is paused: {why.format(offset=offset, group=group)}"
+
+
+def idempotency_ttl_advice(topic: str) -> str:
+    """Explain why a topic refuses idempotency keys, and how to enable them."""
+    return (
+        f"topic {topic!r} takes no idempotency keys, because it has no idempotency_ttl; run "
+        f"`holdfast topic update {topic} --idempotency-ttl 1h`, or set idempotency_ttl in the set-up file "
+        "or idempotency_ttl_ms in change_topic"
+    )

@@ -42,6 +42,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.records import Headers
+from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, records_pb2
 from holdfast.v1.methods import EventBus
 
@@ -259,9 +260,7 @@ class KeyedProducer:
             # Brokers that do not know keys would ignore them. Their topics have no window.
             if not found.limits.idempotency_ttl_ms:
                 raise FailedPreconditionError(
-                    f"topic {topic!r} takes no idempotency keys; give it a window first: "
-                    f"change_topic({topic!r}, idempotency_ttl_ms=...)",
-                    metadata={"field": "idempotency_key", "topic": topic},
+                    idempotency_ttl_advice(topic), metadata={"field": "idempotency_key", "topic": topic}
                 )
         except HoldfastError as error:
             if items := [queue.waiting.popleft() for _ in range(min(asking, len(queue.waiting)))]:

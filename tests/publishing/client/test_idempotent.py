@@ -122,6 +122,8 @@ async def test_a_topic_without_a_window_says_what_to_do() -> None:
         cluster.idempotency_ttl_ms = 0
         with pytest.raises(FailedPreconditionError, match="idempotency_ttl_ms") as refused:
             await bus.publish("t", b"v", idempotency_key="a")
+        assert "holdfast topic update t --idempotency-ttl 1h" in refused.value.message
+        assert "idempotency_ttl in the set-up file" in refused.value.message
         assert refused.value.metadata["field"] == "idempotency_key"
         assert cluster.calls == []
         cluster.idempotency_ttl_ms = 1000
