@@ -30,6 +30,16 @@ def test_a_change_of_attempts_and_its_rollback_need_no_manual_step(level, caplog
     assert "bill changed retry.attempts from 3 to 5" in caplog.text
 
 
+def test_the_log_says_what_a_limit_of_zero_means(caplog):
+    async def story(bus, worker):
+        await bus.create_group("g", GroupDefinition(topics=["a"], ordering="none"))
+        async with worker("a", ordering="none", retry=Retry(attempts=3), dead_letter="dead"):
+            pass
+
+    play(story, LATEST)
+    assert "retry.attempts from 0 (records are retried forever) to 3" in caplog.text
+
+
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
 def test_an_added_topic_reaches_only_new_workers_and_survives_a_rollback(ordering, caplog):
     async def story(bus, worker):

@@ -26,7 +26,9 @@ class Difference(NamedTuple):
     wanted: object
 
     def __str__(self) -> str:
-        return f"{self.option} from {self.has!r} to {self.wanted!r}"
+        zero = GROUP_SETTINGS[self.option].zero
+        has, wanted = (f"0 ({zero})" if zero and it == 0 else repr(it) for it in (self.has, self.wanted))
+        return f"{self.option} from {has} to {wanted}"
 
 
 def unsafe_change(group: str, has: GroupDefinition, wanted: GroupDefinition) -> tuple[Difference, str] | None:
