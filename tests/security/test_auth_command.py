@@ -189,6 +189,15 @@ def test_a_worker_of_a_defined_group_gets_the_group_and_its_topics(bus):
     ]
 
 
+@pytest.mark.parametrize("stored", ["", "dead"])
+def test_a_dead_letter_topic_that_the_worker_cannot_set_gives_a_warning_and_no_manage(bus, capsys, stored):
+    definition = GroupDefinition(topics=["orders"], dead_letter=stored)
+    bus.group, bus.topic = AsyncMock(return_value=SimpleNamespace(definition=definition)), AsyncMock()
+    assert run(["auth", "allow-worker", "billing", "invoices", "--dead-letter", "dead"]) == 0
+    assert [action for _, action, _ in bus.done] == ["consume", "consume", "publish"]
+    assert ("holdfast auth allow billing manage group:invoices" in capsys.readouterr().err) == (not stored)
+
+
 def test_a_worker_of_a_new_group_needs_its_topics_named(bus, capsys):
     bus.group, bus.topic = (
         AsyncMock(side_effect=UnknownGroupError("")),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -22,7 +23,7 @@ async def plan_grants(
     publishes: Sequence[str],
     timeout: float,
 ) -> list[Grant]:
-    """Return the grants for a worker of a group, and warn about a dead-letter topic that it cannot create.
+    """Return the grants for a worker of a group, and warn about a dead-letter topic that it cannot set up.
 
     Args:
         topics: what the worker reads, beside the topics in the group's definition.
@@ -47,6 +48,12 @@ async def plan_grants(
         except UnknownTopicError:
             note(
                 f"the worker may not create its dead-letter topic: run `holdfast topic create {dead_letter}`"
+            )
+        if definition is not None and definition.dead_letter != dead_letter:
+            allow = shlex.join(["holdfast", "auth", "allow", identity, "manage", f"group:{group}"])
+            note(
+                "the worker may not change its group, so its handler's retry and dead_letter will have no "
+                f"effect: put them into the set-up file, or run `{allow}`"
             )
     grants = [Grant(identity, "consume", f"group:{group}")]
     # Grants have no wildcard for a single character.

@@ -80,7 +80,9 @@ def allow_worker(
     dead_letter: Annotated[
         str,
         typer.Option(
-            "--dead-letter", metavar="TOPIC", help="The dead-letter topic, if the group does not exist yet."
+            "--dead-letter",
+            metavar="TOPIC",
+            help="The dead-letter topic that the handler names, if the group is new or does not have it yet.",
         ),
     ] = "",
     publishes: Annotated[
@@ -96,6 +98,9 @@ def allow_worker(
     as_json: Json = False,
 ) -> None:
     """Give a worker the minimum grants that it needs.
+
+    The worker may join the group, but not change it. If the group exists and only the handler sets options
+    such as retry or dead_letter, also run `holdfast auth allow IDENTITY manage group:GROUP`.
 
     Example: holdfast auth allow-worker billing invoices
     """
