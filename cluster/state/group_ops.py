@@ -93,8 +93,10 @@ def delete_group(context: EntryContext, op: log_pb2.DeleteGroupOp) -> log_pb2.Op
     prefix = flow_keys.group_prefix(name)
     if flow_keys.holds(w, Table.MEMBERS, prefix):
         raise FailedPreconditionError(
-            f"group {name!r} has members, which would create it again; stop them first; static members "
-            "count until their static_grace is over",
+            f"group {name!r} has members, which would create it again; stop them first. A member that ended "
+            "without leaving counts for delivery.rejoin_ms (1.5 s by default), a static member for its "
+            "static_grace, and a caller of Receive for 10 s or until its lease ends. After a change of "
+            "leader, these waits may begin only now, so try again",
             metadata={"group": name},
         )
     check_deletable(w, name)
