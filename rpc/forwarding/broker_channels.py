@@ -70,10 +70,13 @@ class SecureChannels:
         """Make a channel to the broker whose port for plain text is at this address.
 
         Args:
-            via: another address of that port, which is dialled instead.
+            via: another address of that port, which is dialled instead, unless only ``address`` offers TLS.
         """
         secure = at_port(via or address, Port.CERTIFICATE)
         if not self._only and not await _accepts(Address.parse(secure)):
+            # A gateway may expose only the plain port of a broker that has a certificate.
+            if via and await _accepts(Address.parse(at_port(address, Port.CERTIFICATE))):
+                return await self(address)
             channel = insecure_channel(via or address)
             self._made[channel] = asyncio.get_running_loop().time() + _PLAIN_S
             return channel

@@ -1,13 +1,14 @@
 """A follower reaches a leader whose name still stands for its former address."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import grpc
 import pytest
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.common.members import Address
-from holdfast.rpc.forwarding import linked_channels
+from holdfast.rpc.forwarding import broker_channels, linked_channels
 from holdfast.rpc.forwarding.broker_channels import SecureChannels
 from holdfast.rpc.forwarding.leader_channel import LeaderChannel
 from holdfast.rpc.forwarding.linked_channels import LinkedChannels
@@ -74,3 +75,22 @@ async def test_the_address_of_a_link_is_not_used_for_another_broker_history_or_n
         channel = leader.follow(**differs)
         assert not await leader.answers(channel), differs
         await channel.close()
+
+
+@pytest.mark.parametrize(
+    ("with_tls", "dialled"),
+    [({"name", "link"}, "tls link"), ({"name"}, "tls name"), ({"link"}, "tls link"), (set(), "plain link")],
+)
+async def test_the_address_of_a_link_never_weakens_the_channel(tmp_path, monkeypatch, with_tls, dialled):
+    async def accepts(address):
+        return address.host in with_tls
+
+    def recorder(kind):
+        return lambda address, *_, **__: Mock(dialled=f"{kind} {Address.parse(address).host}")
+
+    monkeypatch.setattr(broker_channels, "_accepts", accepts)
+    monkeypatch.setattr(grpc.aio, "secure_channel", recorder("tls"))
+    monkeypatch.setattr(grpc.aio, "insecure_channel", recorder("plain"))
+    own = Tls(**secure.tls(tmp_path, secure.AUTHORITY.issue_broker("n2")))
+    channels = SecureChannels(Certificates(own, "n2"), lambda _: "n1")
+    assert (await channels("name:7450", "link:7450")).dialled == dialled
