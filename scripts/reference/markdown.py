@@ -48,8 +48,13 @@ def _section(name: str, body: str) -> str:
     if name in ("Returns", "Yields"):
         return f"{title}: {inline(body)}"
     items = [item.partition(": ") for item in re.split(r"\n(?=\S)", body)]
-    lines = [f"* `{names}`: {inline(text)}" if text else f"* {inline(names)}" for names, _, text in items]
+    lines = [f"* `{names}`: {_item(text)}" if text else f"* {inline(names)}" for names, _, text in items]
     return f"{title}:\n\n" + "\n".join(lines)
+
+
+def _item(text: str) -> str:
+    """Return the text of a list's item, followed by the items of its nested list."""
+    return "\n  * ".join(inline(part) for part in re.split(r"\n +\* ", text))
 
 
 def _cell(text: str) -> str:

@@ -57,6 +57,15 @@ def test_a_docstring_keeps_its_example_and_its_arguments():
     )
 
 
+def test_an_attribute_keeps_its_nested_list():
+    text = (
+        "Attributes:\n    a: one of:\n\n        * x: 2 * 3\n          and more.\n        * y.\n    b: other."
+    )
+    assert markdown.docstring(text) == (
+        "Attributes:\n\n* `a`: one of:\n  * x: 2 \\* 3 and more.\n  * y.\n* `b`: other."
+    )
+
+
 def test_each_inbox_shows_the_arguments_of_its_constructor():
     text = "".join(
         page.read_text() for page in (Path(__file__).parents[2] / "docs/reference/python").iterdir()
