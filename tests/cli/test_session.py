@@ -88,3 +88,28 @@ async def test_a_silent_connection_says_nothing_about_the_next_one(monkeypatch: 
     monkeypatch.setattr(session, "takes_connections", takes_connections)
     await session._find_listener(["holdfast:7450"])
     assert not answers
+
+
+async def test_a_probe_that_is_cancelled_at_any_moment_leaves_no_socket_open(monkeypatch):
+    made = []
+
+    class Noted(socket.socket):
+        def __init__(self, *arguments, **options):
+            super().__init__(*arguments, **options)
+            made.append(self)
+
+    async def resolve(host, port, **_):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
+
+    with socket.create_server(("127.0.0.1", 0), backlog=100) as listener:
+        monkeypatch.setattr(socket, "socket", Noted)
+        monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
+        for turns in range(15):
+            probe = asyncio.create_task(session.takes_connections(f"127.0.0.1:{listener.getsockname()[1]}"))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            probe.cancel()
+            await asyncio.wait([probe])
+    await asyncio.sleep(0)
+    assert made
+    assert [each for each in made if each.fileno() >= 0] == []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from operator import countOf
@@ -11,6 +12,7 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
+from holdfast.client.transport.tasks import cancel
 from holdfast.common.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
@@ -100,9 +102,7 @@ async def _find_listener(addresses: list[str]) -> None:
             tries = {each: address for each, address in tries.items() if not each.done() or each.result()}
         raise UnavailableError("connections are refused, or get no answer")
     finally:
-        for each in tries:
-            each.cancel()
-        await asyncio.gather(*tries, return_exceptions=True)
+        await cancel(list(tries))
 
 
 async def requires_tls(endpoints: str) -> TlsError | None:
@@ -131,12 +131,29 @@ async def open_connection(address: str) -> tuple[asyncio.StreamReader, asyncio.S
 
 async def takes_connections(address: str) -> bool:
     """Tell whether anything listens at host:port."""
-    try:
-        _, writer = await open_connection(address)
-    except OSError:  # refused, or a name that is not known
+    host, _, port = address.rpartition(":")
+    loop = asyncio.get_running_loop()
+
+    # asyncio's own race of a name's addresses leaks the winning socket if its caller is cancelled.
+    async def connects(family: int, target: tuple[Any, ...]) -> bool:
+        with suppress(OSError), socket.socket(family) as probe:
+            probe.setblocking(False)
+            await loop.sock_connect(probe, (target[0], int(port), *target[2:]))
+            return True
         return False
-    writer.close()
-    return True
+
+    try:
+        found = await loop.getaddrinfo(host.strip("[]"), None, type=socket.SOCK_STREAM)
+    except OSError:
+        return False
+    tries = [loop.create_task(connects(family, target)) for family, *_, target in found]
+    try:
+        for answer in asyncio.as_completed(tries):
+            if await answer:
+                return True
+        return False
+    finally:
+        await cancel(tries)
 
 
 def _seconds_to_wait() -> float:
