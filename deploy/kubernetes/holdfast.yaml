@@ -192,7 +192,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # This check passes when the broker votes and has caught up. Updates and evictions wait for it.
+          # This check passes when the broker votes, has caught up and has reached the other brokers.
+          # Updates and evictions wait for it.
           readinessProbe:
             grpc: { port: 7450, service: readiness }
             periodSeconds: 2
