@@ -114,8 +114,11 @@ def test_a_follower_stands_in_for_an_unreachable_leader_only_while_it_answers(fr
         assert task.result() is follower
 
 
-@pytest.mark.parametrize(("known_term", "seconds"), [(1, 0.4), (2, 1.0)])
-def test_a_follower_stands_in_sooner_for_a_new_leader_that_cannot_be_reached(known_term, seconds):
+@pytest.mark.parametrize(
+    ("known_term", "leader_is", "seconds"),
+    [(1, "refusing", 0.4), (1, "silent", 0.4), (1, "busy", 1.0), (2, "refusing", 1.0)],
+)
+def test_a_follower_stands_in_sooner_for_a_new_leader_that_cannot_be_reached(known_term, leader_is, seconds):
     sim = SimCluster(1, seed=1, machine=StateMachine)
     front = Front(sim)
 
@@ -123,10 +126,15 @@ def test_a_follower_stands_in_sooner_for_a_new_leader_that_cannot_be_reached(kno
         await asyncio.sleep(request.wait_ms / 1000 + 0.001)
         return ClusterStatus(leader_id="n2", leader_address="n2:7450", term=2)
 
+    async def fail(*_):
+        await asyncio.sleep(0.0 if leader_is == "refusing" else 2.0)
+        raise rpc_failure("no route")
+
     follower = Mock(unary=unary)
     leader = Mock(
         address="n2:7450",
-        unary=AsyncMock(side_effect=rpc_failure("no route")),
+        reached=leader_is == "busy",
+        unary=fail,
         explain=AsyncMock(return_value=UnavailableError("no route")),
     )
 

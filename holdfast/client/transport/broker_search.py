@@ -30,7 +30,7 @@ from holdfast.v1.methods import Cluster
 _PATIENCE_SECONDS = (4.0, 16.0)
 #: A status call waits this long for an election. A fallback broker is accepted after the same time.
 _WAIT_SECONDS = 1.0
-#: It is accepted after this time if its leader is newly elected, and so alive, but refuses or drops calls.
+#: It is accepted after this time if its leader is newly elected, and so alive, but has no connection.
 _UNREACHED_SECONDS = 0.4
 #: A broker that is down or of an earlier release ends a call at once. The pause before the next call is a
 #: share of the time already searched, within these bounds, so that a short outage's end is noticed quickly.
@@ -64,8 +64,6 @@ class BrokerSearch:
         term: int | None = None,
     ) -> None:
         self._term = term
-        #: The addresses at which the last call has failed.
-        self._unreached: set[str] = set()
         self._belongs = belongs
         self._wanted = wanted
         self._learn = learn
@@ -165,7 +163,6 @@ class BrokerSearch:
 
     def _answered(self, endpoint: Endpoint, status: ClusterStatus) -> None:
         self._refusals.pop(endpoint, None)
-        self._unreached.discard(endpoint.address)
         self.ask(self._learn(status))
         now = self._loop.time()
         before, since = self._fallbacks.pop(endpoint, (status, now))
@@ -180,11 +177,12 @@ class BrokerSearch:
     def _wait(self, status: ClusterStatus) -> float:
         """Return how long to look for the leader that a status names, before a follower is accepted."""
         is_new = self._term is not None and status.term > self._term
-        return _UNREACHED_SECONDS if is_new and status.leader_address in self._unreached else _WAIT_SECONDS
+        # A former address is often silent, so no call to it has failed yet.
+        is_unreached = any(each.address == status.leader_address and not each.reached for each in self._polls)
+        return _UNREACHED_SECONDS if is_new and is_unreached else _WAIT_SECONDS
 
     def _failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
         self._last_failure = error.message
-        self._unreached.add(endpoint.address)
         self._fallbacks.pop(endpoint, None)
         if isinstance(error, UnauthenticatedError | PermissionDeniedError):
             self._refusals[endpoint] = error
