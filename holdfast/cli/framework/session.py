@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextlib import AsyncExitStack, suppress
 from operator import countOf
 from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.client.transport.tasks import cancel
 from holdfast.common.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
@@ -102,7 +101,7 @@ async def _find_listener(addresses: list[str]) -> None:
             tries = {each: address for each, address in tries.items() if not each.done() or each.result()}
         raise UnavailableError("connections are refused, or get no answer")
     finally:
-        await cancel(list(tries))
+        await _cancel(tries)
 
 
 async def requires_tls(endpoints: str) -> TlsError | None:
@@ -153,7 +152,13 @@ async def takes_connections(address: str) -> bool:
                 return True
         return False
     finally:
-        await cancel(tries)
+        await _cancel(tries)
+
+
+async def _cancel(tries: Collection[asyncio.Task[bool]]) -> None:
+    for each in tries:
+        each.cancel()
+    await asyncio.gather(*tries, return_exceptions=True)
 
 
 def _seconds_to_wait() -> float:
