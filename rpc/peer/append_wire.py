@@ -44,6 +44,7 @@ def append_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> list[b
         pause_ms=append.pause_ms,
         standby_index=append.standby_index,
         quorum_full=append.quorum_full,
+        absent=append.absent,
     ).SerializeToString()
     start = peer_pb2.PeerFrame(term=frame.term, boot_id=frame.boot_id).SerializeToString()
     parts: list[bytes] = []

@@ -28,7 +28,9 @@ def appends(draw: st.DrawFn) -> tuple[peer_pb2.PeerFrame, peer_pb2.PeerFrame, li
     body = whole.append
     body.SetInParent()
     for field in body.DESCRIPTOR.fields:
-        if field.name != "entries":
+        if field.type == FieldDescriptor.TYPE_STRING:
+            getattr(body, field.name).extend(draw(st.lists(st.sampled_from(["n1", "n2"]), max_size=2)))
+        elif field.name != "entries":
             setattr(body, field.name, draw(VALUES[field.type]))
     commands = []
     for index, term, command, kind in draw(ENTRIES):
