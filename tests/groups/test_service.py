@@ -251,6 +251,7 @@ async def test_a_deletion_takes_as_many_steps_as_it_needs() -> None:
         flow = flow_keys.flow_key("g", 1, 0)
         for offset in range(600):
             retries.write(w, flow, offset, RetryRow(1, 0, State.WAITING, 1, 1))
+        flows.write(w, "g", 1, 0, FlowRow(retrying=600))
         members.write(w, "g", "m", MemberRow("", False, 0, 0))
         served.engine.store.commit()
         deletion = groups_pb2.DeleteGroupRequest(name="g")

@@ -202,4 +202,4 @@ def test_an_interrupted_run_keeps_its_whole_rounds(
         return
     assert len(Document.read(tmp_path / "raw").results) == 2
     assert "Medians of 2 rounds" in readme.read_text()
-    assert "| **Holdfast — fsynced on a majority** | 1.50 (1.00) |" in readme.read_text()
+    assert "| **Holdfast — fsynced on a majority** | 1.5 (1.0) |" in readme.read_text()
