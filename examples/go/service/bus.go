@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"log"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	pb "worker/holdfast/v1"
 )
@@ -40,38 +40,43 @@ func (c *Connection) Consume(stop context.Context, topic, group string, handle H
 		if response.Notice != nil || len(response.Settled.GetRefused()) > 0 {
 			log.Println("the broker warns:", response.Notice, response.Settled)
 		}
-		request.Settle = c.handleAll(ctx, response, handle) // The next call carries these outcomes.
+		// The next call carries the outcomes. It has no definition, so a deleted group stays deleted.
+		request.Settle, request.Definition = c.handleAll(ctx, response, handle), nil
 	}
 	return c.settle(ctx, request.Settle)
 }
 
+type result struct {
+	token string
+	err   error
+}
+
 // handleAll runs the records at once, because their keys differ, and extends their leases meanwhile.
 func (c *Connection) handleAll(ctx context.Context, response *pb.ReceiveResponse, handle Handler) *pb.SettleRequest {
-	outcomes, leases, results := &pb.SettleRequest{}, &pb.SettleRequest{}, make(chan *pb.SettleRequest)
+	next, leases, results := &pb.SettleRequest{}, map[string]*pb.ExtendedRecord{}, make(chan result)
 	for _, it := range response.Records {
-		lease := &pb.ExtendedRecord{Token: it.Token, ByMs: uint64(response.AckTimeoutMs)}
-		leases.Extensions = append(leases.Extensions, lease)
-		go func() { results <- outcome(it.Token, handle(it.Record)) }()
+		leases[it.Token] = &pb.ExtendedRecord{Token: it.Token, ByMs: uint64(response.AckTimeoutMs)}
+		go func() { results <- result{it.Token, handle(it.Record)} }()
 	}
-	ticks := time.Tick(time.Duration(response.AckTimeoutMs) * time.Millisecond / 3)
-	for len(outcomes.Acks)+len(outcomes.Nacks) < len(response.Records) {
+	for ticks := time.Tick(time.Duration(response.AckTimeoutMs) * time.Millisecond / 3); len(leases) > 0; {
 		select {
-		case result := <-results:
-			proto.Merge(outcomes, result)
-		case <-ticks:
-			if err := c.settle(ctx, leases); err != nil {
+		case it := <-results:
+			delete(leases, it.token)
+			if it.err == nil {
+				next.Acks = append(next.Acks, it.token)
+			} else {
+				next.Nacks = append(next.Nacks, &pb.FailedRecord{Token: it.token, Error: strings.ToValidUTF8(it.err.Error(), "?")})
+			}
+		case <-ticks: // The outcomes so far go along, so that they do not wait for the slowest record.
+			next.Extensions = slices.Collect(maps.Values(leases))
+			if err := c.settle(ctx, next); err != nil {
 				log.Println("cannot extend the leases:", err)
+			} else {
+				next.Reset()
 			}
 		}
 	}
-	return outcomes
-}
-
-func outcome(token string, err error) *pb.SettleRequest {
-	if err != nil {
-		return &pb.SettleRequest{Nacks: []*pb.FailedRecord{{Token: token, Error: strings.ToValidUTF8(err.Error(), "?")}}}
-	}
-	return &pb.SettleRequest{Acks: []string{token}}
+	return &pb.SettleRequest{Acks: next.Acks, Nacks: next.Nacks}
 }
 
 func (c *Connection) settle(ctx context.Context, request *pb.SettleRequest) error {
@@ -95,7 +100,7 @@ func call[Q, R any](ctx context.Context, c *Connection, send method[Q, R], reque
 		if channel, err = c.Channel(channel); err != nil {
 			return response, err
 		}
-		limited, cancel := context.WithTimeout(ctx, 3*time.Second)
+		limited, cancel := context.WithTimeout(ctx, deadline)
 		response, err = send(pb.NewEventBusClient(channel), limited, request)
 		cancel()
 		if !slices.Contains(transient, status.Code(err)) || ctx.Err() != nil || attempt == 30 {

@@ -2,14 +2,19 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 )
+
+// deadline limits each attempt of a call.
+const deadline = 3 * time.Second
 
 // Connection keeps a channel to one broker at a time. It is safe for concurrent use.
 type Connection struct {
@@ -25,11 +30,15 @@ func Connect() (*Connection, error) {
 	options := []grpc.DialOption{grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64 << 20))}
 	transport := insecure.NewCredentials()
 	if ca := os.Getenv("HOLDFAST_CA"); ca != "" {
+		file := os.Getenv("HOLDFAST_TOKEN_FILE")
+		if file == "" {
+			return nil, errors.New("HOLDFAST_CA is set, so set HOLDFAST_TOKEN_FILE too")
+		}
 		var err error
 		if transport, err = credentials.NewClientTLSFromFile(ca, ""); err != nil {
 			return nil, err
 		}
-		options = append(options, grpc.WithPerRPCCredentials(tokenFile(os.Getenv("HOLDFAST_TOKEN_FILE"))))
+		options = append(options, grpc.WithPerRPCCredentials(tokenFile(file)))
 	}
 	options = append(options, grpc.WithTransportCredentials(transport))
 	return &Connection{options: options, addresses: strings.Split(os.Getenv("HOLDFAST_ENDPOINTS"), ",")}, nil
@@ -47,7 +56,8 @@ func (c *Connection) Channel(failed *grpc.ClientConn) (*grpc.ClientConn, error) 
 		return nil, err
 	}
 	if failed != nil {
-		failed.Close()
+		// Close cancels all calls on the channel, so wait until the other calls have ended.
+		time.AfterFunc(deadline, func() { failed.Close() })
 	}
 	c.channel, c.addresses = next, append(c.addresses[1:], c.addresses[0])
 	return next, nil

@@ -4,6 +4,7 @@ import { type CallOptions, type requestCallback, type ServiceError, status } fro
 import type { Connection } from './connection.js';
 import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
 import type { FailedRecordInput } from './generated/holdfast/v1/FailedRecord.js';
+import type { GroupDefinitionInput } from './generated/holdfast/v1/GroupDefinition.js';
 import type { ReceiveResponse } from './generated/holdfast/v1/ReceiveResponse.js';
 import type { Record, RecordInput } from './generated/holdfast/v1/Record.js';
 import type { SettleRequestInput } from './generated/holdfast/v1/SettleRequest.js';
@@ -26,7 +27,7 @@ export class Bus {
 
   /** Handles each key's records in order. When told to stop, finishes the records that have begun. */
   async consume(topic: string, group: string, handle: Handler, stop: AbortSignal): Promise<void> {
-    const definition = { topics: [topic], ordering: 'ORDERING_KEY' as const };
+    let definition: GroupDefinitionInput | null = { topics: [topic], ordering: 'ORDERING_KEY' };
     let settle: SettleRequestInput = {};
     while (!stop.aborted) {
       // A retry has the same id, so it gets the records of a lost response.
@@ -34,6 +35,7 @@ export class Bus {
       const response = await this.call<ReceiveResponse>((stub, ...rest) => stub.Receive(request, ...rest));
       if (response.notice) console.error('the broker warns:', response.notice.text);
       logRefusals(response.settled);
+      definition = null; // Only the first call may create the group, so a deleted group stays deleted.
       settle = await this.handleAll(response, handle); // The next call carries these outcomes.
     }
     await this.settle(settle);
@@ -41,21 +43,30 @@ export class Bus {
 
   /** Runs the records at once, because their keys differ, and extends their leases meanwhile. */
   private async handleAll({ records, ackTimeoutMs }: ReceiveResponse, handle: Handler) {
-    const extensions = records.map(({ token }) => ({ token, byMs: ackTimeoutMs }));
-    const timer = setInterval(() => this.settle({ extensions }).catch(console.error), ackTimeoutMs / 3);
-    const acks: string[] = [];
-    const nacks: FailedRecordInput[] = [];
+    const running = new Set(records.map(({ token }) => token));
+    const acks = new Set<string>();
+    const nacks = new Set<FailedRecordInput>();
+    // The outcomes so far go along, so that they do not wait for the slowest record.
+    const extend = async () => {
+      const extensions = [...running].map((token) => ({ token, byMs: ackTimeoutMs }));
+      const request = { acks: [...acks], nacks: [...nacks], extensions };
+      await this.settle(request);
+      for (const sent of request.acks) acks.delete(sent);
+      for (const sent of request.nacks) nacks.delete(sent);
+    };
+    const timer = setInterval(() => extend().catch(console.error), ackTimeoutMs / 3);
     const runs = records.map(async ({ record, token }) => {
       try {
         await handle(record!);
-        acks.push(token);
+        acks.add(token);
       } catch (error) {
-        nacks.push({ token, error: String(error) });
+        nacks.add({ token, error: String(error) });
       }
+      running.delete(token);
     });
     await Promise.all(runs);
     clearInterval(timer);
-    return { acks, nacks };
+    return { acks: [...acks], nacks: [...nacks] };
   }
 
   private async settle(request: SettleRequestInput): Promise<void> {

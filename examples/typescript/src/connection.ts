@@ -24,6 +24,9 @@ export class Connection {
 
   /** Reads HOLDFAST_ENDPOINTS and, for TLS with a token, HOLDFAST_CA and HOLDFAST_TOKEN_FILE. */
   constructor({ HOLDFAST_ENDPOINTS = '', HOLDFAST_CA, HOLDFAST_TOKEN_FILE = '' } = process.env) {
+    if (HOLDFAST_CA && !HOLDFAST_TOKEN_FILE) {
+      throw new Error('HOLDFAST_CA is set, so set HOLDFAST_TOKEN_FILE too');
+    }
     this.#addresses = HOLDFAST_ENDPOINTS.split(',');
     this.#credentials = HOLDFAST_CA
       ? grpc.credentials.createSsl(readFileSync(HOLDFAST_CA)).compose(tokenFile(HOLDFAST_TOKEN_FILE))

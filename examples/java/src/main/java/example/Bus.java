@@ -22,7 +22,7 @@ import holdfast.v1.SettleResponse;
 import io.grpc.ManagedChannel;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
-import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -60,7 +60,8 @@ record Bus(Connection connection) {
         System.err.println("the broker warns: " + response.getNotice().getText());
       }
       logRefusals(response.getSettled());
-      request.setSettle(handleAll(response, handler)); // The next call carries these outcomes.
+      // The next call has the outcomes but no definition, so a deleted group stays deleted.
+      request.setSettle(handleAll(response, handler)).clearDefinition();
     }
     logRefusals(call(stub -> stub.settle(request.getSettle())));
   }
@@ -69,18 +70,27 @@ record Bus(Connection connection) {
   private SettleRequest handleAll(ReceiveResponse response, Handler handler)
       throws InterruptedException {
     var threads = Executors.newCachedThreadPool();
-    var runs = new ArrayList<CompletableFuture<SettleRequest>>();
-    var leases = SettleRequest.newBuilder();
+    var runs = new HashMap<String, CompletableFuture<SettleRequest>>();
     for (ReceivedRecord it : response.getRecordsList()) {
-      leases.addExtensionsBuilder().setToken(it.getToken()).setByMs(response.getAckTimeoutMs());
-      runs.add(CompletableFuture.supplyAsync(() -> run(handler, it), threads));
+      runs.put(it.getToken(), CompletableFuture.supplyAsync(() -> run(handler, it), threads));
     }
     threads.shutdown();
-    while (!threads.awaitTermination(response.getAckTimeoutMs() / 3, MILLISECONDS)) {
-      logRefusals(call(stub -> stub.settle(leases.build())));
-    }
     var outcomes = SettleRequest.newBuilder();
-    runs.forEach(run -> outcomes.mergeFrom(run.join()));
+    int timeout = response.getAckTimeoutMs();
+    while (!threads.awaitTermination(timeout / 3, MILLISECONDS)) {
+      // The outcomes so far go along, so that they do not wait for the slowest record.
+      var ended = runs.keySet().stream().filter(token -> runs.get(token).isDone()).toList();
+      ended.forEach(token -> outcomes.mergeFrom(runs.remove(token).join()));
+      var request = outcomes.clone();
+      runs.keySet().forEach(it -> request.addExtensionsBuilder().setToken(it).setByMs(timeout));
+      try {
+        logRefusals(call(stub -> stub.settle(request.build())));
+        outcomes.clear();
+      } catch (StatusRuntimeException error) {
+        System.err.println("cannot extend the leases: " + error.getMessage());
+      }
+    }
+    runs.values().forEach(run -> outcomes.mergeFrom(run.join()));
     return outcomes.build();
   }
 

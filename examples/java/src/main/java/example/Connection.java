@@ -27,6 +27,8 @@ final class Connection {
     String ca = System.getenv("HOLDFAST_CA");
     if (ca == null) {
       credentials = InsecureChannelCredentials.create();
+    } else if (System.getenv("HOLDFAST_TOKEN_FILE") == null) {
+      throw new IllegalStateException("HOLDFAST_CA is set, so set HOLDFAST_TOKEN_FILE too");
     } else {
       var tls = TlsChannelCredentials.newBuilder().trustManager(new File(ca)).build();
       credentials = CompositeChannelCredentials.create(tls, new TokenFile());
