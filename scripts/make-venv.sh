@@ -8,7 +8,7 @@ say() { printf '%s\n' "$*" >&2; }
 new_enough() { command -v "$1" >/dev/null 2>&1 && "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
 
 python=
-for candidate in "$wanted" python3.13 python3.12 python3.11 python3.14; do
+for candidate in "$wanted" python3.13 python3.12 python3.11 python3.14 python3.15; do
   if new_enough "$candidate"; then python=$candidate; break; fi
 done
 if [ -z "$python" ]; then
