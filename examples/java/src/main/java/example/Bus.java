@@ -5,6 +5,7 @@ import static io.grpc.Status.Code.CANCELLED;
 import static io.grpc.Status.Code.DEADLINE_EXCEEDED;
 import static io.grpc.Status.Code.RESOURCE_EXHAUSTED;
 import static io.grpc.Status.Code.UNAVAILABLE;
+import static io.grpc.Status.Code.UNKNOWN;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
@@ -32,8 +33,9 @@ import java.util.function.Function;
 
 /** Publishes without duplicates, and consumes in order by key. Threads may share it. */
 record Bus(Connection connection) {
+  // grpc-java reports UNKNOWN if the connection closes while it writes a request.
   private static final Set<Status.Code> TRANSIENT =
-      Set.of(UNAVAILABLE, DEADLINE_EXCEEDED, ABORTED, RESOURCE_EXHAUSTED, CANCELLED);
+      Set.of(UNAVAILABLE, DEADLINE_EXCEEDED, ABORTED, RESOURCE_EXHAUSTED, CANCELLED, UNKNOWN);
 
   /** Handles one record. If it throws, the group retries the record. */
   interface Handler {
