@@ -54,7 +54,7 @@ def _section(name: str, body: str) -> str:
 
 def _item(text: str) -> str:
     """Return the text of a list's item, followed by the items of its nested list."""
-    return "\n  * ".join(inline(part) for part in re.split(r"\n +\* ", text))
+    return "\n    * ".join(inline(part) for part in re.split(r"\n +\* ", text))
 
 
 def _cell(text: str) -> str:

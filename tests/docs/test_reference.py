@@ -62,7 +62,7 @@ def test_an_attribute_keeps_its_nested_list():
         "Attributes:\n    a: one of:\n\n        * x: 2 * 3\n          and more.\n        * y.\n    b: other."
     )
     assert markdown.docstring(text) == (
-        "Attributes:\n\n* `a`: one of:\n  * x: 2 \\* 3 and more.\n  * y.\n* `b`: other."
+        "Attributes:\n\n* `a`: one of:\n    * x: 2 \\* 3 and more.\n    * y.\n* `b`: other."
     )
 
 
