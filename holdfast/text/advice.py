@@ -43,6 +43,6 @@ def idempotency_ttl_advice(topic: str) -> str:
     """Explain why a topic refuses idempotency keys, and how to enable them."""
     return (
         f"topic {topic!r} takes no idempotency keys, because it has no idempotency_ttl; run "
-        f"`holdfast topic update {topic} --idempotency-ttl 1h`, or set idempotency_ttl in the set-up file "
-        "or idempotency_ttl_ms in change_topic"
+        f"`holdfast topic update {topic} --idempotency-ttl 1h`, set idempotency_ttl in the set-up file, "
+        f"or call change_topic({topic!r}, idempotency_ttl_ms=...)"
     )
