@@ -92,6 +92,7 @@ class Survey:
     async def status(self) -> StatusView:
         """Return the state of the known brokers, and of all members that any answer names."""
         request = cluster_pb2.GetStatusRequest()
+        answers: dict[str, cluster_pb2.ClusterStatus | NoAnswer]
         answers = await self.ask_known(Cluster.GetStatus, request)
         nodes = {
             answer.node_id: Node(answer.node_id, address, answer)
