@@ -54,7 +54,9 @@ class Operator:
             if process.returncode == status:
                 return output
         log = await asyncio.to_thread(Path(self._programs.log_name).read_text)
-        raise FailedPreconditionError(f"holdfast {line} did not end with status {status}: {log[-1000:]}")
+        raise FailedPreconditionError(
+            f"holdfast {line} did not end with status {status}: {output[-500:]}{log[-1000:]}"
+        )
 
     async def interrupt(self, line: str, has_begun: Callable[[], Awaitable[bool]]) -> None:
         """Kill a command as soon as its first change shows. The command may have ended by then."""

@@ -14,6 +14,8 @@ from holdfast.errors import InvalidArgumentError, LimitExceededError, UnknownGro
 from holdfast.rpc.services.monitoring import scans
 from holdfast.testing import TestBus
 from holdfast.v1 import monitoring_pb2
+from holdfast.v1.methods import Monitoring
+from tests.support.sim_stage import play
 
 
 @pytest.fixture
@@ -145,3 +147,13 @@ async def test_the_outboxes_of_one_topic_leave_room_for_others(client, test):
         with pytest.raises(LimitExceededError, match="100 for one topic"):
             await client.report_outbox("outbox", "a", 1)
         await client.report_outbox("outbox", "b", 1)
+
+
+def test_the_end_of_an_outboxs_trouble_reaches_every_broker():
+    async def story(bus, _):
+        await bus.report_outbox("outbox", "a", 0)
+        async with bus._survey(2.0) as survey:
+            answers = await survey.ask_known(Monitoring.GetActivity, monitoring_pb2.GetActivityRequest())
+        assert [[report.rows for report in each.outboxes] for each in answers.values()] == [[0]] * 3
+
+    play(story)

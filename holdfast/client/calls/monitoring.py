@@ -22,6 +22,9 @@ from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
 from holdfast.v1.methods import Cluster, Monitoring
 
+#: The end of an outbox's trouble is told to all brokers that answer within this time.
+_CLEARING_SECONDS = 2.0
+
 
 class MonitoringCalls(Calls):
     """Adds to ``Client`` the calls from which the console builds its pages."""
@@ -131,6 +134,11 @@ class MonitoringCalls(Calls):
             age_seconds=to_wait(age, "age"),
         )
         await self._connected.call(Monitoring.ReportOutbox, report, timeout)
+        if report.topic and not (report.rows or report.age_seconds):
+            # Otherwise another broker's older report would count again after this broker's restart.
+            async with self._survey(_CLEARING_SECONDS) as survey:
+                addresses = [each.address for each in self._connected.endpoints]
+                await survey.ask(addresses, Monitoring.ReportOutbox, report)
 
     async def summary(
         self,
