@@ -19,7 +19,7 @@ from holdfast.chaos.checker.delivery_events import (
 from holdfast.chaos.checker.history import Event
 from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.consuming.record_states import Partition, Ticket
+from holdfast.client.consuming.record_states import RELEASE, Partition, Ticket
 from holdfast.client.model import events
 from holdfast.client.model.types import Record
 from holdfast.common.offset_runs import offsets_of
@@ -283,12 +283,15 @@ class MemberNotes:
 
     def _say_again(self) -> None:
         """What was said over an earlier connection is said over this one, where it is still taken."""
-        again = {(*each.place, at) for each in self._core.records.settles.unsent() for at in each.offsets}
+        unsent = self._core.records.settles.unsent()
+        again = {(*each.place, at): each.outcome for each in unsent for at in each.offsets}
         for spot, told in list(self._told.items()):
             if told.session != self.session:
                 del self._told[spot]
                 if spot in again:
-                    self._say(spot, told.outcome, told.delay_ms, self.fence(spot))
+                    # Under a new fence, the member releases a record instead of repeating its ack.
+                    outcome = "release" if again[spot] == RELEASE else told.outcome
+                    self._say(spot, outcome, told.delay_ms, self.fence(spot))
 
     def _say(self, spot: Spot, outcome: Verdict, delay_ms: int | None, fence: int) -> None:
         topic, partition, offset = spot

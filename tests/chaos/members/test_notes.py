@@ -7,7 +7,7 @@ import pytest
 from holdfast.chaos.checker.delivery_events import Joined, SessionOver, Silent, Told, Unanswered
 from holdfast.chaos.checker.history import Event, History
 from holdfast.chaos.members.notes import MemberNotes
-from holdfast.client.model.events import Disconnected, Welcomed
+from holdfast.client.model.events import Assigned, Disconnected, Welcomed
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 from tests.support.member_kit import Member
@@ -125,3 +125,23 @@ async def test_a_silence_goes_on_if_a_stopped_program_wakes_up_during_a_cut() ->
     now = 17.0
     member.hear()
     assert [event.until for event in history.events if isinstance(event, Silent)] == [17.0]
+
+
+@pytest.mark.parametrize(("fence", "outcome"), [(0, "ack"), (8, "release")])
+async def test_a_repeated_ack_is_noted_as_what_the_member_sends(fence, outcome) -> None:
+    member, notes, told = await working(0)
+    member.hand(0, 4)
+    (record,) = await member.take(1)
+    notes.told(record, "ack")
+    record.ack()
+    member.say()
+    member.cut()
+    member.greet()
+    kept = bus_pb2.Holding(topic="orders", base=4, runs=[0, 1])
+    member.hear(welcome={"definition": member.definition, "kept": [kept]})
+    member.hear(assignment={"partitions": [{"topic": "orders", "slot": 1, "fence": fence}]})
+    notes.on_event(Assigned(2, {}, {}))
+    said = member.say()
+    member.answer(said)
+    assert bool(said.acks) == (outcome == "ack")
+    assert [(each.outcome, each.confirmed is not None) for each in told] == [("ack", False), (outcome, True)]
