@@ -12,6 +12,7 @@ them was acknowledged.
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import logging
 import sys
 
@@ -96,8 +97,16 @@ async def publish(bus: holdfast.Client, name: str, topic: str) -> int:
         under_way.append(bus.publish(topic, b"%d" % number, key=key))
         shared.append(bus.publish("shared", f"{name} {number}".encode(), key=key))
         await asyncio.sleep(1 / RATE)
+    # The test waits 60 s for the end. If that does not come, its report shows what this program waited for.
+    asyncio.get_running_loop().call_later(50, print_tasks)
+    faulthandler.dump_traceback_later(55)
     await asyncio.gather(*under_way, *shared)
     return len(under_way)
+
+
+def print_tasks() -> None:
+    for task in asyncio.all_tasks():
+        task.print_stack(file=sys.stderr)
 
 
 async def seek(bus: holdfast.Client, group: str, topic: str) -> None:
