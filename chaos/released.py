@@ -24,8 +24,10 @@ FOURTH_LEVEL = "486508cd"
 FIFTH_LEVEL = "9168d8a7"
 #: Release 0.6, whose newest feature level is 6: its clients, wire and data are kept working.
 SIXTH_LEVEL = "3838263c"
+#: Release 0.7, whose newest feature level is 7: its clients, wire and data are kept working.
+SEVENTH_LEVEL = "7b39e066"
 #: The release that benchmarks and `buf breaking` compare this checkout with.
-LAST_RELEASE = SIXTH_LEVEL
+LAST_RELEASE = SEVENTH_LEVEL
 #: For each earlier feature level, a commit whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
@@ -34,6 +36,7 @@ OF_LEVEL = {
     4: FOURTH_LEVEL,
     5: FIFTH_LEVEL,
     6: SIXTH_LEVEL,
+    7: SEVENTH_LEVEL,
 }
 
 _ROOT = Path(__file__).resolve().parents[1]
