@@ -111,6 +111,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     5: StateLimits(),
     6: _WIDE,
     7: _WIDE,
+    8: _WIDE,
 }
 
 

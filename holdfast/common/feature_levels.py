@@ -10,7 +10,7 @@ from typing import NamedTuple
 from holdfast.errors import FailedPreconditionError
 
 #: The first release that knows each level.
-RELEASES = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0", 5: "0.5.0", 6: "0.6.0", 7: "0.7.0"}
+RELEASES = {level: f"0.{level}.0" for level in range(1, 9)}
 
 
 class Feature(NamedTuple):

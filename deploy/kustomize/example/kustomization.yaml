@@ -5,7 +5,7 @@ resources:
   # For TLS and permissions, name ../secure instead.
   - ../../kubernetes
 images:
-  - { name: holdfast, newName: registry.example.com/holdfast, newTag: 0.7.0 }
+  - { name: holdfast, newName: registry.example.com/holdfast, newTag: 0.8.0 }
 replicas:
   # Start with three brokers. To change the number later, follow the manual: scaling alone changes no members.
   - { name: holdfast, count: 3 }
