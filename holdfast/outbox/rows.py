@@ -74,6 +74,7 @@ SELECT oldest.topic, topics.set_aside, oldest.created_us, oldest.headers FROM (
     SELECT min(id) AS id, count(failed) AS set_aside FROM {table} GROUP BY topic ORDER BY 1 LIMIT 100
 ) AS topics JOIN {table} AS oldest ON oldest.id = topics.id
 """
+_FAILED = "SELECT topic, count(*) FROM {table} WHERE failed IS NOT NULL GROUP BY 1 ORDER BY 1 LIMIT 100"
 _RESEND = "UPDATE {table} SET failed = NULL WHERE failed IS NOT NULL AND topic = coalesce(:topic, topic)"
 
 _TAKE = """
@@ -257,6 +258,12 @@ class Rows:
             change = f"UPDATE {self.table} SET failed = :failed WHERE id = :id"
             self._change(connection, change, {"id": number, "failed": text})
         connection.commit()
+
+    def count_failed(self, connection: Any) -> dict[str, int]:
+        """Return the number of rows that are set aside, for the first 100 topics that have any."""
+        found = self._query(connection, _FAILED.format(table=self.table), {})
+        connection.commit()
+        return dict(map(tuple, found))
 
     def backlog(self, connection: Any) -> dict[str, Backlog]:
         """Describe the unpublished rows of the 100 topics that have waited longest."""

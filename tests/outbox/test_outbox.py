@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -278,6 +278,17 @@ async def test_a_record_nobody_takes_is_set_aside(database: Any, caplog: pytest.
         assert left(database) == [(2, "RecordTooLargeError: too large")]
     assert [value for _, value in bus.stored] == [b"good", b"better"]
     assert "row 2 is set aside" in caplog.text
+
+
+async def test_count_failed_counts_the_rows_that_are_set_aside_by_topic(database):
+    put(database, ("a", b"bad"), ("a", b"bad"), ("b", b"bad"), ("c", b"good"))
+    bus = Bus()
+    bus.refuse = lambda topic, value: InvalidArgumentError("invalid") if value == b"bad" else None
+    async with running(database, bus):
+        await eventually(lambda: all(failed for _, failed in left(database)))
+    put(database, ("a", b"waiting"), ("d", b"waiting"))
+    with closing(database.connect()) as connection:
+        assert database.outbox.count_failed(connection) == {"a": 2, "b": 1}
 
 
 async def test_a_topic_that_is_not_there_rests_and_the_others_go_on(
