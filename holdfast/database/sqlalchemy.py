@@ -10,11 +10,11 @@ from holdfast.database.sqlite import explained
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection
-    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
-    from sqlalchemy.orm import Session
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
+    from sqlalchemy.orm import Session, scoped_session
 
-    Sync: TypeAlias = Session | Connection
-    Async: TypeAlias = AsyncSession | AsyncConnection
+    Sync: TypeAlias = Session | scoped_session[Any] | Connection
+    Async: TypeAlias = AsyncSession | async_scoped_session[Any] | AsyncConnection
 
 _T = TypeVar("_T")
 _S = TypeVar("_S")
@@ -40,10 +40,12 @@ def through(session: object, work: Callable[[Connection], _T]) -> _T | Coroutine
     """
     try:
         from sqlalchemy import Connection  # noqa: PLC0415
-        from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession  # noqa: PLC0415
-        from sqlalchemy.orm import Session  # noqa: PLC0415
+        from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session  # noqa: PLC0415
+        from sqlalchemy.orm import Session, scoped_session  # noqa: PLC0415
     except ImportError as error:
         raise no_driver("SQLAlchemy 2", "sqlalchemy[asyncio]") from error
+    if isinstance(session, scoped_session | async_scoped_session):
+        session = session()
     if isinstance(session, AsyncSession):
         return session.run_sync(lambda plain: work(plain.connection()))
     if isinstance(session, AsyncConnection):
@@ -75,12 +77,13 @@ def scalar(connection: Connection, text: str, values: Mapping[str, Any]) -> Any:
 
 
 def check_transaction(connection: Connection) -> None:
-    """
+    """Check that the connection is in a transaction, or begins one by itself.
+
     Raises:
         DatabaseError: each statement would be committed by itself.
     """
     raw = connection.connection.dbapi_connection
     by_itself = raw is not None and connection.dialect.detect_autocommit_setting(raw)
     # With SQLite's driver told not to begin transactions, an event of the engine's may have begun one.
-    if by_itself and not getattr(raw, "in_transaction", False):
+    if by_itself and not getattr(connection.connection.driver_connection, "in_transaction", False):
         raise no_transaction("use an engine or session without isolation_level='AUTOCOMMIT'")
