@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from holdfast.client.blocking.client import SyncClient
 from holdfast.client.handlers.classify import describe
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.inputs import Key
@@ -79,6 +81,18 @@ def _in_turns(rows: Sequence[Row]) -> list[list[Row]]:
     return list(turns.values())
 
 
+async def _run_on_loop_of(client: SyncClient, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Await work on the event loop of a synchronous client, without blocking the caller's event loop."""
+    thread = await asyncio.to_thread(lambda: client._loop)  # A lazy client connects here.
+    client._inner.check_open()
+    try:
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work(), thread.loop))
+    except asyncio.CancelledError:
+        if not thread.running:
+            raise ClosedError("the client has been closed") from None
+        raise
+
+
 class Relay:
     """Publishes the rows of an outbox in order, and deletes them when they are acknowledged.
 
@@ -92,7 +106,7 @@ class Relay:
     its own rows. The relay reports the age of the oldest row to the brokers, and as a metric.
 
     Args:
-        bus: an open client.
+        bus: an open client, asynchronous or synchronous.
         outbox: the outbox to read.
         connect: returns a synchronous connection for the relay alone. It is called in a thread, and again
             after a failure. With PostgreSQL, do not use transaction pooling, or the lock of a dead relay may
@@ -108,7 +122,7 @@ class Relay:
 
     def __init__(
         self,
-        bus: Publisher,
+        bus: Publisher | SyncClient,
         outbox: Rows,
         connect: Callable[[], Any],
         *,
@@ -123,7 +137,8 @@ class Relay:
             raise InvalidArgumentError(
                 f"poll must be more than 0 and at most {REST:.0f} seconds", metadata={"field": "poll"}
             )
-        self._bus = bus
+        self._sync_client = bus if isinstance(bus, SyncClient) else None
+        self._bus: Publisher = bus._client if isinstance(bus, SyncClient) else bus
         self._outbox = outbox
         self._connect = connect
         self._batch = batch
@@ -140,6 +155,7 @@ class Relay:
         self._report_at = 0.0
         self._reporting: asyncio.Task[None] | None = None
         self._stopping = False
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._woken, self._idle = asyncio.Event(), asyncio.Event()
         #: The relay uses one thread, because a connection of sqlite3 must stay in the thread that made it.
         self._thread: ThreadPoolExecutor | None = None
@@ -147,9 +163,11 @@ class Relay:
         self.published = 0
 
     def stop(self) -> None:
-        """Make ``run`` return after the requests in flight have finished."""
+        """Make ``run`` return after the requests in flight have finished. Any thread may call this."""
         self._stopping = True
-        self._woken.set()
+        if (loop := self._loop) is not None:
+            with suppress(RuntimeError):  # The relay and its event loop may have ended meanwhile.
+                loop.call_soon_threadsafe(self._woken.set)
 
     async def run(self) -> None:
         """Publish rows until ``stop`` is called. The relay keeps reconnecting if the database fails.
@@ -157,8 +175,21 @@ class Relay:
         Raises:
             ClosedError: the client has been closed.
         """
-        with self._clock.polling(self._poll_now):
+        if self._sync_client is None:
             await self._run()
+        else:
+            await _run_on_loop_of(self._sync_client, self._run)
+
+    def run_sync(self) -> None:
+        """Do what ``run`` does, in a program without an event loop. Block until ``stop`` is called.
+
+        Raises:
+            ClosedError: the client has been closed.
+            InvalidArgumentError: the client is asynchronous.
+        """
+        if self._sync_client is None:
+            raise InvalidArgumentError("run_sync needs a client of connect_sync; write `await relay.run()`")
+        self._sync_client._run(self._run())
 
     @property
     def _clock(self) -> Clock:
@@ -172,6 +203,12 @@ class Relay:
         await self._idle.wait()
 
     async def _run(self) -> None:
+        """Run the relay on the event loop of its client."""
+        self._loop = asyncio.get_running_loop()
+        with self._clock.polling(self._poll_now):
+            await self._publish_until_stopped()
+
+    async def _publish_until_stopped(self) -> None:
         wait = self._poll
         self._thread = thread = ThreadPoolExecutor(1, thread_name_prefix="holdfast-relay")
         try:
