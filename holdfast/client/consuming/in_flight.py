@@ -437,9 +437,18 @@ class InFlightRecords:
         return partition.slot, hold.ticket.lease
 
     def consumed(self, record: Record) -> None:
-        """Forget a record that a transaction has settled, even if it was delivered again since."""
+        """Forget a delivery that a transaction has settled, and leave a later delivery alone.
+
+        A seek may have reopened the record before the answer came. A granted claim is therefore released.
+        """
         standing, partition, hold = self.judge(record)
-        if standing is not Standing.BEFORE_RESTORE and partition and hold and hold.state in _HELD:
+        if standing not in _REPORTED or partition is None or hold is None:
+            return
+        if hold.state is _CLAIMED:
+            partition.records[record.offset] = Hold(State.DECIDED, hold.ticket, hold.since, RELEASE)
+        elif standing is _BEFORE_SEEK:
+            self.report(record, RELEASE)
+        elif hold.state in _OPEN:
             self._remove(partition, record.offset)
 
     def release_waiting(self, slots: Container[int]) -> int:

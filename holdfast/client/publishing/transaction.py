@@ -374,7 +374,7 @@ class Transaction:
     def _conclude(self, response: bus_pb2.TransactResponse, leases: list[_Lease]) -> TransactionResult:
         """Tell the members that their records are settled, and return the result."""
         if response.repeated_call:
-            # What a member was given since is open again: somebody has set the group's position.
+            # A claim that was granted since shows a seek, which brokers before 0.6 do not announce.
             for before, (source, record, lease) in zip(leases, self._leases(), strict=True):
                 if lease[1] is not None and lease != before[2]:
                     source.release(record)

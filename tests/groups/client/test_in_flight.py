@@ -290,9 +290,11 @@ def test_what_is_said_while_claims_are_under_way_is_not_forgotten() -> None:
     handed.consumed(at(0, 4))
     assert not handed.ack(0, 7), "never handed"
     assert handed.unconfirmed
-    settle = answered(handed)
+    grant(handed, 0, 1, 2, 3, 4)
+    settle, releases = handed.collect()
     assert acks(settle) == {(8, 0): [0]}
     assert [(n.slot, n.offset) for n in settle.nacks] == [(8, 1)]
+    assert [n.offset for n in releases.nacks] == [4], "only a seek lets the broker grant a committed record"
     assert handed.open == 2, "2 and 3 are still worked on"
     assert handed.lost == []
 

@@ -16,7 +16,7 @@ PARTITIONS, OFFSETS = (0, 1), range(6)
 WEIGHTS = {
     **{"deliver": 6, "hear": 10, "take": 8, "ack": 6, "ack_through": 1, "nack": 1, "release": 1},
     **{"send": 5, "answer": 5, "reconnect": 2, "expire": 2, "seek": 1, "restore": 0.5},
-    "ack_earlier_delivery": 2,
+    **{"ack_earlier_delivery": 2, "commit": 3, "learn_of_commit": 2},
 }
 
 
@@ -34,6 +34,8 @@ class Model:
         self.to_member, self.to_broker = deque(), deque()
         #: The records that the application has taken, and (partition, offset, epoch) of those it has handled.
         self.taken, self.handled = [], set()
+        #: The records of stored commits whose answers are late, or were lost and are asked for again.
+        self.committed = []
         self.reconnect()
 
     # -- the broker
@@ -96,8 +98,8 @@ class Model:
         self.settled -= {(p, at) for at in OFFSETS}
         self.end_leases(p)
 
-    def seek(self):
-        p = self.random.choice(PARTITIONS)
+    def seek(self, partition=None):
+        p = self.random.choice(PARTITIONS) if partition is None else partition
         self.rewind(p)
         self.generations[p] += 1
         self.assign()
@@ -168,6 +170,22 @@ class Model:
             self.handled |= {(last.partition, at, epoch) for at in range(last.offset + 1)}
         self.member.records.ack_through(last)
 
+    def commit(self):
+        """Store a transaction that consumes a record, if the lease that it names is in force."""
+        record = self.pick()
+        place = record.partition, record.offset
+        if self.member.records.lease(record) == (self.slot + record.partition, self.leases.get(place)):
+            assert record.append_time_us == self.epochs[record.partition], "a record is skipped"
+            del self.leases[place]
+            self.settled.add(place)
+            self.committed.append(record)
+            self.taken = [each for each in self.taken if each is not record]
+
+    def learn_of_commit(self):
+        """Answer a commit. It is a call of its own, so its answer outlives streams, seeks and restores."""
+        if self.committed:
+            self.member.records.consumed(self.committed.pop(self.random.randrange(len(self.committed))))
+
     def nack(self):
         self.member.nack(self.pick(), Nack(bus_pb2.NACK_KIND_RETRY))
 
@@ -189,6 +207,8 @@ class Model:
                 self.hear()
                 self.answer()
                 self.send()
+            while self.committed:
+                self.learn_of_commit()
             self.taken += iter(self.member.take_one, None)
             while self.taken:
                 self.ack(self.taken.pop(0))
@@ -199,7 +219,7 @@ class Model:
 def run(seed, in_order):
     model = Model(seed, in_order)
     for step in model.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=80):
-        if model.taken or step not in ("ack", "ack_through", "nack", "release"):
+        if model.taken or step not in ("ack", "ack_through", "nack", "release", "commit"):
             getattr(model, step)()
             model.check()
     model.finish()
@@ -216,3 +236,25 @@ def test_no_record_is_skipped_and_none_is_stuck(seeds, in_order):
     for seed in seeds:
         print("seed", seed)
         run(seed, in_order)
+
+
+@pytest.mark.parametrize("in_order", [False, True])
+@pytest.mark.parametrize("steps", ["deliver", "reconnect", "reconnect hear", "reconnect hear hear"])
+def test_the_late_answer_of_a_commit_strands_no_record_after_a_seek(steps, in_order):
+    model = Model(1, in_order)
+    model.deliver(0, 1)
+    while model.to_member:
+        model.hear()
+    model.take()
+    model.commit()
+    model.seek(0)
+    if steps == "deliver":
+        model.deliver(0, 1)
+        while model.to_member:
+            model.hear()
+    else:
+        for step in steps.split():
+            getattr(model, step)()
+    model.learn_of_commit()
+    model.finish()
+    assert not model.unsettled(0)
