@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from datetime import UTC, datetime
+from textwrap import indent
 from typing import Any
 
 from holdfast.text.plain_text import plain
@@ -43,8 +44,13 @@ class TextFormatter(logging.Formatter):
     def formatMessage(self, record: logging.LogRecord) -> str:
         record.message = plain(record.message)
         line = super().formatMessage(record)
-        stack = plain(getattr(record, "stack", ""), keep="\n")
-        return f"{line}\n{stack}" if stack else line
+        stack = getattr(record, "stack", "")
+        return f"{line}\n{_indented(stack)}" if stack else line
 
     def formatException(self, ei: Any) -> str:
-        return plain(super().formatException(ei), keep="\n")
+        return _indented(super().formatException(ei))
+
+
+def _indented(traceback: str) -> str:
+    """Indent a traceback, so that a line break in an exception's message cannot begin an entry of the log."""
+    return indent(plain(traceback, keep="\n"), "  ")

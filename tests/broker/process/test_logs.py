@@ -43,15 +43,15 @@ def test_json_lines_hold_extra_facts_and_exceptions() -> None:
 
 def test_text_of_others_cannot_write_lines_of_its_own() -> None:
     try:
-        raise ValueError("bad\x1b[2J")
+        raise ValueError("bad\x1b[2J\n2026-01-01 ERROR forged")
     except ValueError:
         text = "n2 refuses a link: %s"
         why = ("no\n2026-01-01 ERROR\x7f",)
         record = logging.LogRecord("holdfast.x", logging.ERROR, __file__, 1, text, why, sys.exc_info())
     lines = TextFormatter().format(record).splitlines()
     assert lines[0].endswith("ERROR   holdfast.x: n2 refuses a link: no\\n2026-01-01 ERROR\\x7f")
-    assert lines[1] == "Traceback (most recent call last):"
-    assert lines[-1] == "ValueError: bad\\x1b[2J"
+    assert lines[1] == "  Traceback (most recent call last):"
+    assert lines[-2:] == ["  ValueError: bad\\x1b[2J", "  2026-01-01 ERROR forged"]
     line = JsonFormatter("n1").format(record)
     assert line.isprintable()
     assert json.loads(line)["message"] == "n2 refuses a link: no\n2026-01-01 ERROR\x7f"
