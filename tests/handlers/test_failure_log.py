@@ -77,9 +77,15 @@ FATES: list[tuple[Exception, dict[str, Any], int, str]] = [
         2,
         "WARNING orders[0]@5 failed, and is retried after the group's delay (attempt 2 of 3)",
     ),
-    (ValueError("x"), {"retry": RETRY}, 3, "WARNING orders[0]@5 failed, and goes to dead (attempt 3 of 3)"),
-    (ValueError("x"), {"fatal": ValueError}, 1, "WARNING orders[0]@5 failed, and goes to dead"),
-    (RejectRecord("no"), {}, 1, "INFO orders[0]@5 goes to dead, as the handler asked: no"),
+    (ValueError("x"), {"retry": RETRY}, 3, "ERROR orders[0]@5 failed, and goes to dead (attempt 3 of 3)"),
+    (ValueError("x"), {"fatal": ValueError}, 1, "ERROR orders[0]@5 failed, and goes to dead"),
+    (RejectRecord("no"), {}, 1, "ERROR orders[0]@5 goes to dead, as the handler asked: no"),
+    (
+        RetryLater(5, "busy"),
+        {"retry": RETRY},
+        3,
+        "ERROR orders[0]@5 goes to dead (attempt 3 of 3), as the handler asked: busy",
+    ),
     (
         RetryLater(5, "busy"),
         {},
@@ -115,9 +121,51 @@ async def test_a_failure_says_what_becomes_of_its_record(
     await start(decorate(handle, **given), connection)
     await connection.until(1)
     assert said(caplog) == [text]
-    assert (caplog.records[0].exc_info is not None) == (
-        not isinstance(error, RejectRecord | RetryLater | ParkRecord)
-    )
+    assert (caplog.records[0].exc_info is None) == text.startswith("INFO")
+
+
+@pytest.mark.parametrize(
+    ("given", "attempt", "level", "outcome"),
+    [
+        ({"retry": RETRY}, 2, "WARNING", "retry"),
+        ({"retry": RETRY}, 3, "ERROR", "dead_letter"),
+        ({"fatal": KeyError, "dead_letter": None}, 1, "ERROR", "parked"),
+    ],
+)
+@pytest.mark.parametrize(("fair_by", "tenant"), [("customer", "acme"), ("key", "job-7")])
+async def test_a_failure_has_the_fields_that_an_error_reporter_shows(
+    given, attempt, level, outcome, fair_by, tenant, start, caplog
+):
+    error = KeyError("missing")
+
+    async def handle(record: Record) -> None:
+        raise error
+
+    failing = record(5)._replace(attempt=attempt, key=b"job-7", headers=(("customer", b"acme"),))
+    connection = FakeConnection([failing])
+    await start(decorate(handle, fair_by=fair_by, **given), connection)
+    await connection.until(1)
+    (entry,) = [each for each in caplog.records if each.exc_info]
+    assert (entry.levelname, entry.exc_info[1]) == (level, error)
+    assert (entry.group, entry.place, entry.attempt) == ("billing", "orders[0]@5", attempt)
+    assert (entry.tenant, entry.outcome) == (tenant, outcome)
+
+
+async def test_a_thread_that_hangs_in_its_last_attempt_is_an_error(start, caplog):
+    clock, begun, gate = VirtualClock(), threading.Event(), threading.Event()
+
+    def handle(record: Record) -> None:
+        begun.set()
+        gate.wait(20)
+
+    connection = FakeConnection([record(5)._replace(attempt=3)])
+    await start(decorate(handle, timeout=1.0, retry=RETRY), connection, timers=clock)
+    assert await asyncio.to_thread(begun.wait, 20)
+    clock.move(1.0)
+    await connection.until(1)
+    gate.set()
+    assert said(caplog)[1] == "ERROR orders[0]@5 was not done within 1 s, and goes to dead (attempt 3 of 3)"
+    assert caplog.records[1].exc_info[0] is TimeoutError
 
 
 async def test_a_payload_that_does_not_parse(start: Run, caplog: pytest.LogCaptureFixture) -> None:
@@ -127,8 +175,9 @@ async def test_a_payload_that_does_not_parse(start: Run, caplog: pytest.LogCaptu
     await start(decorate(handle), connection)
     await connection.until(1)
     assert said(caplog) == [
-        "WARNING orders[0]@5 does not parse, and goes to dead: Expected `int`, got `str` - at `$[...]`"
+        "ERROR orders[0]@5 does not parse, and goes to dead: Expected `int`, got `str` - at `$[...]`"
     ]
+    assert caplog.records[0].exc_info[1].__cause__ is None, "a parser's own error may quote the value"
 
 
 async def test_a_call_that_takes_too_long(start: Run, caplog: pytest.LogCaptureFixture) -> None:
@@ -328,7 +377,7 @@ async def test_at_most_once_a_failure_is_a_loss(start: Run, caplog: pytest.LogCa
     await start(decorate(handle, semantics="at_most_once", dead_letter=None), connection)
     await connection.until(1)
     assert said(caplog) == [
-        "WARNING orders[0]@5 failed",
+        "ERROR orders[0]@5 failed",
         "WARNING orders[0]@5 is lost, as at_most_once has it: ValueError: x",
     ]
 
@@ -437,7 +486,7 @@ async def test_errors_cannot_write_lines_of_their_own(start: Run, caplog: pytest
     await start(decorate(handle), connection)
     await connection.until(1)
     assert said(caplog) == [
-        "INFO orders[0]@5 goes to dead, as the handler asked: no \\x1b[2Jorders[0]@6 failed"
+        "ERROR orders[0]@5 goes to dead, as the handler asked: no \\x1b[2Jorders[0]@6 failed"
     ]
 
 

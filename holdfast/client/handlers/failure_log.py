@@ -1,5 +1,6 @@
 """Logs failed calls: what happened, and what becomes of the record.
 
+A record's final failure is an error with its exception, so that error reporters see it; a retry is a warning.
 Each line has its record as fields, and is written in the context of the call: tracing then knows its span.
 """
 
@@ -15,11 +16,20 @@ from holdfast.client.handlers.job import Decision, Job, Settle, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.handlers.verdicts import Policy
-from holdfast.client.model.handler_errors import CommitFailed, RecordTaken
+from holdfast.client.model.handler_errors import CommitFailed, ParkRecord, PayloadError, RecordTaken
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.text.places import format_place
-from holdfast.text.plain_text import plain
+from holdfast.text.plain_text import plain, preview
+
+#: A failed record is acknowledged only in an at-most-once group.
+_OUTCOMES = {
+    Outcome.ACK: "lost",
+    Outcome.RETRY: "retry",
+    Outcome.REJECT: "dead_letter",
+    Outcome.PARK: "parked",
+    Outcome.RELEASE: "released",
+}
 
 
 class FailureLog:
@@ -54,16 +64,26 @@ class FailureLog:
         Args:
             call: the first job of the record's batch.
         """
-        verdict = _verdict(job, decisions)
-        fate = self._fate(job.record, verdict)
-        if job.record.key and not job.record.value:
+        record, verdict = job.record, _verdict(job, decisions)
+        fate = self._fate(record, verdict)
+        is_final = self._is_final(record, verdict, error)
+        if record.key and not record.value:
             fate += ", unless the group skips it as a deletion"
-        if tags := self._unknown.describe(job.record):
+            is_final = False
+        say = partial(
+            self._say,
+            logging.ERROR if is_final else logging.WARNING,
+            call,
+            [record],
+            verdict=verdict,
+            # The copy lacks the parser's own error, which may quote the value.
+            traceback=PayloadError(str(error)) if is_final else None,
+        )
+        if tags := self._unknown.describe(record):
             text = '%s has no handler for %s, and %s; on_unknown_type="skip" skips such records'
-            self._say(logging.WARNING, call, [job.record], text, job.place, tags, fate)
-            return
-        text = "%s does not parse, and %s: %s"
-        self._say(logging.WARNING, call, [job.record], text, job.place, fate, error)
+            say(text, job.place, tags, fate)
+        else:
+            say("%s does not parse, and %s: %s", job.place, fate, error)
 
     def failed(
         self, job: Job, error: BaseException, decisions: Sequence[Decision], apart: Container[Job] = ()
@@ -73,32 +93,43 @@ class FailureLog:
         Args:
             apart: the batch's records that were left out of the call.
         """
-        place = job.place
+        settled = [(each.record, _verdict(each, decisions)) for each in job.batch if each not in apart]
         # A batch is represented by its first record that the broker has not taken back.
-        told = [(each.record, _verdict(each, decisions)) for each in job.batch if each not in apart]
-        ours = [each for each in told if each[1] is not None]
+        ours = [each for each in settled if each[1] is not None]
         record, verdict = ours[0] if ours else (job.record, None)
-        info = partial(self._say, logging.INFO, job, [each[0] for each in ours or told])
-        warn = partial(self._say, logging.WARNING, job, [each[0] for each in ours or told])
+        records = [each[0] for each in ours or settled]
+        is_final = self._is_final(record, verdict, error)
+
+        def say(level: int, text: str, *facts: object, trace: bool = False) -> None:
+            level, traceback = logging.ERROR if is_final else level, error if trace or is_final else None
+            self._say(level, job, records, text, job.place, *facts, verdict=verdict, traceback=traceback)
+
         if verdict is None:
-            info("%s was taken away meanwhile: what became of it here does not count", place)
+            say(logging.INFO, "%s was taken away meanwhile: what became of it here does not count")
             return
         fate = self._fate(record, verdict)
         if isinstance(error, CommitFailed):
-            warn("the transaction of %s failed; it %s: %s", place, fate, error)
+            say(logging.WARNING, "the transaction of %s failed; it %s: %s", fate, error)
         elif isinstance(error, RecordTaken):
-            info("%s is settled, or another member's: nothing was committed: %s", place, error)
+            say(logging.INFO, "%s is settled, or another member's: nothing was committed: %s", error)
         elif verdict.outcome is Outcome.ACK:
-            warn("%s failed", place, traceback=error)  # The core logs the loss of an at-most-once record.
+            say(logging.ERROR, "%s failed")  # The core logs the loss of an at-most-once record.
         elif explicit(error) is not None:
-            info("%s %s, as the handler asked: %s", place, fate, verdict.error)
+            say(logging.INFO, "%s %s, as the handler asked: %s", fate, verdict.error)
         elif job.why is Why.STOPPED:
-            info("%s was not done within the grace, and %s", place, fate)
-        elif job.why is Why.TIMEOUT and isinstance(error, asyncio.CancelledError):
-            warn("%s was not done within %g s, and %s", place, job.options(self._options).timeout, fate)
+            say(logging.INFO, "%s was not done within the grace, and %s", fate)
+        elif job.why is Why.TIMEOUT and isinstance(error, asyncio.CancelledError | TimeoutError):
+            timeout = job.options(self._options).timeout
+            say(logging.WARNING, "%s was not done within %g s, and %s", timeout, fate)
         else:
-            say = info if verdict.outcome is Outcome.RELEASE else warn
-            say("%s failed, and %s", place, fate, traceback=error)
+            level = logging.INFO if verdict.outcome is Outcome.RELEASE else logging.WARNING
+            say(level, "%s failed, and %s", fate, trace=True)
+
+    def abandoned(self, job: Job, decisions: Sequence[Decision]) -> None:
+        """Log the final failure of a call that has outlived its timeout, and so has raised nothing."""
+        error = TimeoutError("the call was abandoned")
+        if any(self._is_final(each.record, _verdict(each, decisions), error) for each in job.batch):
+            self.failed(job, error, decisions)
 
     def ended_late(self, job: Job) -> None:
         """Log that an abandoned call has ended."""
@@ -112,6 +143,7 @@ class FailureLog:
         records: Sequence[Record],
         text: str,
         *facts: object,
+        verdict: Verdict | None = None,
         traceback: BaseException | None = None,
     ) -> None:
         """Log a line about records, in the context of ``call`` if that call has begun."""
@@ -125,14 +157,14 @@ class FailureLog:
             name,
             *(_one_line(fact) for fact in facts),
             exc_info=traceback,
-            extra=self._fields(name, records),
+            extra=self._fields(name, records, verdict),
         )
         if call is None or call.within is None:
             line()
         else:
             call.within.run(line)
 
-    def _fields(self, name: str, records: Sequence[Record]) -> dict[str, object]:
+    def _fields(self, name: str, records: Sequence[Record], verdict: Verdict | None) -> dict[str, object]:
         """Return the structured log fields: the details of the first record, and the places of all."""
         fields: dict[str, object] = {"handler": name, "group": self._options.group}
         if records:
@@ -140,15 +172,35 @@ class FailureLog:
             fields.update(
                 topic=first.topic, partition=first.partition, offset=first.offset, attempt=first.attempt
             )
+            fields["place"] = format_place(first.topic, first.partition, first.offset)
+            if fair_by := self._policy.fair_by:
+                fields["tenant"] = preview((first.key if fair_by == "key" else first.header(fair_by)) or b"")
+            if verdict is not None:
+                fields["outcome"] = self._outcome(first, verdict)
         if len(records) > 1:
             fields["records"] = [format_place(each.topic, each.partition, each.offset) for each in records]
         return fields
+
+    def _outcome(self, record: Record, verdict: Verdict) -> str:
+        """Name what becomes of a failed record, for the field ``outcome``."""
+        is_last = 0 < self._policy.attempts <= record.attempt
+        return _OUTCOMES[Outcome.REJECT if verdict.outcome is Outcome.RETRY and is_last else verdict.outcome]
+
+    def _is_final(self, record: Record, verdict: Verdict | None, error: BaseException) -> bool:
+        """Tell whether a record has failed, and will not come again unless a person acts."""
+        if verdict is None:
+            return False
+        if verdict.outcome is Outcome.PARK:
+            return verdict.delay is None and not isinstance(error, ParkRecord)
+        return self._outcome(record, verdict) in ("dead_letter", "lost")
 
     def _fate(self, record: Record, verdict: Verdict | None) -> str:
         """Describe a record's outcome, in words that follow "it"."""
         policy = self._policy
         outcome = Outcome.RELEASE if verdict is None else verdict.outcome
         delay = None if verdict is None else verdict.delay
+        if outcome is Outcome.ACK:
+            return "is lost"
         if outcome is Outcome.REJECT:
             return f"goes to {policy.dead_letter}"
         if outcome is Outcome.PARK:

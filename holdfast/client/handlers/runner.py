@@ -415,6 +415,8 @@ class Runner:
                     self._connection.set_max_in_flight(count)
                 case Warn(text, records, call):
                     self._failure_log.warn(text, records, call or ended)
+                    if call is not None:
+                        self._failure_log.abandoned(call, decisions)
                 case Assign(partitions):
                     self._hooks.assigned(partitions)
                 case Revoke(partition, until):
