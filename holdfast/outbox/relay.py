@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -158,7 +158,7 @@ class Relay:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._woken, self._idle = asyncio.Event(), asyncio.Event()
         #: The relay uses one thread, because a connection of sqlite3 must stay in the thread that made it.
-        self._thread: ThreadPoolExecutor | None = None
+        self._thread: Executor | None = None
         #: Rows published so far, those that were known already included.
         self.published = 0
 
@@ -202,15 +202,15 @@ class Relay:
         self._woken.set()
         await self._idle.wait()
 
-    async def _run(self) -> None:
-        """Run the relay on the event loop of its client."""
+    async def _run(self, thread: Executor | None = None) -> None:
+        """Run the relay on the event loop of its client. A test may give the thread for the database."""
         self._loop = asyncio.get_running_loop()
         with self._clock.polling(self._poll_now):
-            await self._publish_until_stopped()
+            await self._publish_until_stopped(thread or ThreadPoolExecutor(1, "holdfast-relay"))
 
-    async def _publish_until_stopped(self) -> None:
+    async def _publish_until_stopped(self, thread: Executor) -> None:
         wait = self._poll
-        self._thread = thread = ThreadPoolExecutor(1, thread_name_prefix="holdfast-relay")
+        self._thread = thread
         try:
             while not self._stopping:
                 self._woken.clear()

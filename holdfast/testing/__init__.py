@@ -10,5 +10,14 @@ from __future__ import annotations
 from holdfast.testing.bus import TestBus
 from holdfast.testing.clock import VirtualClock
 from holdfast.testing.embedded import embedded, embedded_broker, embedded_broker_sync, embedded_sync
+from holdfast.testing.sync_bus import SyncTestBus
 
-__all__ = ["TestBus", "VirtualClock", "embedded", "embedded_broker", "embedded_broker_sync", "embedded_sync"]
+__all__ = [
+    "SyncTestBus",
+    "TestBus",
+    "VirtualClock",
+    "embedded",
+    "embedded_broker",
+    "embedded_broker_sync",
+    "embedded_sync",
+]

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, nullcontext
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
@@ -22,6 +22,7 @@ from pathlib import Path
 from types import ModuleType, TracebackType
 from typing import Any, ClassVar
 
+from holdfast.client.blocking.client import SyncClient
 from holdfast.client.calls import dead_letter_requests as dead_letters
 from holdfast.client.calls.archive import ArchiveCalls
 from holdfast.client.calls.dead_letter_requests import DeadLetter
@@ -55,17 +56,21 @@ from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
 from holdfast.client.transport.survey import Survey
+from holdfast.client.transport.tasks import cancel
 from holdfast.cluster.group_definition import sources_of
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
+from holdfast.outbox.relay import Relay
 from holdfast.records import decode_batch
 from holdfast.rpc.services.groups.dead_letters import to_message
 from holdfast.rpc.services.publish.transact import written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
+from holdfast.testing.caller_thread import CallerThread
 from holdfast.testing.clock import EPOCH, VirtualClock, keep_loop_running
 from holdfast.testing.member import LocalLink, LocalRunner
 from holdfast.testing.scratch import set_up
 from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
+from holdfast.testing.sync_bus import SyncTestBus
 from holdfast.v1 import bus_pb2, routes_pb2, schemas_pb2, timers_pb2, topics_pb2
 
 logger = logging.getLogger(__name__)
@@ -118,6 +123,9 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     Topics have to be created then, except those that the handlers read.
 
+    A synchronous test writes ``with TestBus(app.bus) as test``, and gets a ``SyncTestBus``. Its client, if it
+    gives one, is one of ``connect_sync(lazy=True)``.
+
     Args:
         client: the closed client of the program under test. Without one, topics are created on first use.
         patience: the real seconds to wait for a call that is blocked on something other than this bus. After
@@ -136,19 +144,17 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     def __init__(
         self,
-        client: Client | None = None,
+        client: Client | SyncClient | None = None,
         *,
         patience: Duration = 1.0,
         start: datetime | str = EPOCH,
         state: object = NO_STATE,
         setup: str | Path | None = None,
     ) -> None:
+        self._sync_client = client if isinstance(client, SyncClient) else None
+        client = client._client if isinstance(client, SyncClient) else client
         if not isinstance(client, Client | None):
-            raise InvalidArgumentError(
-                f"client must be one of holdfast.connect(), not a {type(client).__name__}; "
-                "test a synchronous client with embedded_sync(client=...)",
-                metadata={"field": "client"},
-            )
+            raise _wrong_client(f"pass a client of connect or connect_sync, not a {type(client).__name__}")
         self.clock = VirtualClock(start)
         self._patience = to_wait(patience, "patience")
         self._setup = setup
@@ -174,12 +180,30 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         #: Calls that were waited for long enough.
         self._left_alone: set[Job | SideCall] = set()
         self._begun: dict[str, list[Record]] = {}
+        self._relays: list[asyncio.Task[None]] = []
+        #: A synchronous test runs plain functions on its own thread.
+        self._caller: CallerThread | None = None
+        self._sync_exit = ExitStack()
 
     @cached_property
     def _node(self) -> LocalNode:
         return LocalNode(self._broker, self.clock)
 
+    def __enter__(self) -> SyncTestBus:
+        if self._sync_client is None and not self._bare:
+            raise _wrong_client("the client is asynchronous: write `async with TestBus(...)`")
+        self._caller = self._caller or CallerThread()
+        client = self._sync_client or SyncClient(self._client, lazy=True)
+        return self._sync_exit.enter_context(SyncTestBus(self, client, self._caller)._opened())
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._sync_exit.__exit__(kind, error, trace)
+
     async def __aenter__(self) -> TestBus:
+        if self._sync_client is not None and self._caller is None:
+            raise _wrong_client("the client is synchronous: write `with TestBus(...)`, without async")
         if self._open is not None:
             raise ClosedError("a TestBus is used once; make another one")
         self._open = True
@@ -216,6 +240,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             stack.push_async_callback(self._stand_in.leave, failed=kind is not None)
             if self._lifespan is not None:
                 stack.push_async_callback(self._lifespan.aclose)
+            await cancel(self._relays)
             await asyncio.gather(*[each.task for each in self._running.values()], return_exceptions=True)
             if self._client.lifespan is not None:
                 # A web application has closed the client by now, and the lifespan may still need it.
@@ -248,6 +273,12 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         """
         names = [self._include(each) for each in handlers_in(handler)]
         return names[0]
+
+    def include_relay(self, relay: Relay) -> None:
+        """Run an outbox's relay until the block ends. It publishes its rows in ``settle`` and ``advance``."""
+        if relay._bus not in (self, self._client):
+            raise _wrong_client("the relay must use the client of this TestBus")
+        self._relays.append(asyncio.create_task(relay._run(self._caller)))
 
     def _include(self, handler: Handler[Any, Any]) -> str:
         self._scope.check(handler)
@@ -501,7 +532,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     async def _until(self, seconds: float) -> None:
         if not self._open:
-            raise ClosedError("the TestBus is not open: use it with async with")
+            raise ClosedError("the TestBus is not open: use it in a with or async with block")
         self._include_handlers()
         clock = self.clock
         end = clock.time() + seconds
@@ -532,9 +563,10 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         for rounds in range(_STEPS):
             before = self._broker.index
             for poll in list(self.clock.polls):
-                try:
-                    await asyncio.wait_for(poll(), self._patience)
-                except TimeoutError:
+                polling = asyncio.ensure_future(poll())
+                while (await asyncio.wait([polling], timeout=self._patience))[1] and await self._drain():
+                    pass
+                if polling.cancel():
                     logger.warning("continuing without a relay that is busy for over %g s", self._patience)
             if self._broker.index == before:
                 return rounds > 0
@@ -560,8 +592,15 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
                     "continuing without %d calls that do not end within %g s", len(at_work), self._patience
                 )
             still += 1
+            began = now()
+            if await self._drain():
+                since += now() - began
             await asyncio.sleep(0 if still < _BUSY_TURNS else _REST)
         raise _endless()
+
+    async def _drain(self) -> bool:
+        """Wait for the calls on a synchronous test's thread, and tell whether there were any."""
+        return self._caller is not None and await self._caller.drain()
 
     def _publishing(self, since: float) -> bool:
         """Tell whether the program's client still sends records, and the bus should keep waiting for them."""
@@ -654,6 +693,10 @@ def _used_topics(request: object) -> list[str]:
 
 def _encode(value: Value) -> bytes:
     return b"null" if value is None else to_value(value)
+
+
+def _wrong_client(text: str) -> HoldfastError:
+    return InvalidArgumentError(text, metadata={"field": "client"})
 
 
 def _endless() -> HoldfastError:

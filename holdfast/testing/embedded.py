@@ -26,6 +26,7 @@ from holdfast.common.portability import require_broker_system
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.rpc.settings import load
 from holdfast.testing.clock import keep_loop_running, require_running_clock
+from holdfast.testing.scratch import apply_file
 from holdfast.testing.stand_in import no_credentials
 
 
@@ -61,18 +62,25 @@ async def embedded_broker(
 
 @asynccontextmanager
 async def embedded(
-    data_dir: Path | None = None, settings: Mapping[str, Any] | None = None, **options: Any
+    data_dir: Path | None = None,
+    settings: Mapping[str, Any] | None = None,
+    *,
+    setup: str | Path | None = None,
+    **options: Any,
 ) -> AsyncIterator[Client]:
     """Run a single broker in this process, and yield a client that is connected to it.
 
     Args:
         data_dir: see ``embedded_broker``.
         settings: see ``embedded_broker``.
+        setup: a file for ``holdfast apply``, which is applied before the block begins.
         options: those of ``holdfast.connect``.
     """
     # Contexts and the environment are about other brokers.
     options = {"context": ""} | options
     async with embedded_broker(data_dir, settings) as address, connect(address, **options) as bus:
+        if setup is not None:
+            await apply_file(bus, Path(setup))
         yield bus
 
 
@@ -97,6 +105,7 @@ def embedded_sync(
     settings: Mapping[str, Any] | None = None,
     *,
     client: SyncClient | None = None,
+    setup: str | Path | None = None,
     **options: Any,
 ) -> Iterator[SyncClient]:
     """Run a single broker on a thread of its own, and yield a synchronous client. See ``embedded``.
@@ -114,6 +123,8 @@ def embedded_sync(
     with embedded_broker_sync(data_dir, settings) as address:
         options = {"context": ""} | options
         with connect_sync(address, **options) if client is None else _redirected(client, address) as bus:
+            if setup is not None:
+                bus._run(apply_file(bus._client, Path(setup)))
             yield bus
 
 

@@ -55,5 +55,10 @@ async def scratch_like(bus: Client) -> AsyncIterator[Client]:
 async def set_up(node: LocalNode, clock: VirtualClock, path: Path) -> None:
     """Apply a file to a broker in memory."""
     async with local_client(node, clock, archive=True) as bus:
-        planned = await plan.plan(bus, SetupFiles(path), scratch_like)
-        await plan.make(bus, planned.changes, lambda _: None)
+        await apply_file(bus, path)
+
+
+async def apply_file(bus: Client, path: Path) -> None:
+    """Apply a file, as ``holdfast apply`` does."""
+    planned = await plan.plan(bus, SetupFiles(path), scratch_like)
+    await plan.make(bus, planned.changes, lambda _: None)

@@ -23,6 +23,7 @@ from holdfast.client.consuming.consumer import NOTHING, Subscription
 from holdfast.client.handlers.signals import catching, sparing_lifespan
 from holdfast.client.handlers.subscriber import Around, Handler, Subscribe, check_manager
 from holdfast.client.model.bookmark import Bookmark
+from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition
@@ -82,11 +83,19 @@ class SyncClient(BlockingCalls):
 
     def __init__(self, client: Client, *, lazy: bool = False) -> None:
         self._client = client
-        self.clock = client.clock
         self.lifespan: Callable[[SyncClient], AbstractContextManager[object]] | None = None
         self._stopped = False
         client._host.starter.scope.sync_client = self
         self._inner = ThreadedClient(client, lazy=lazy)
+
+    @property
+    def clock(self) -> Clock:
+        """Return the client's clock, which tells the virtual time under a ``TestBus``."""
+        return self._client.clock
+
+    @clock.setter
+    def clock(self, clock: Clock) -> None:
+        self._client.clock = clock
 
     def close(self) -> None:
         """Close the client and end its thread. See ``Client.close``."""

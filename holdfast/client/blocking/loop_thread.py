@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import CancelledError, wait
+from concurrent.futures import CancelledError, Future, wait
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
@@ -47,8 +47,13 @@ class LoopThread:
         """Return the event loop."""
         return self._loop
 
-    def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def run(
+        self, work: Coroutine[Any, Any, _T], meanwhile: Callable[[Future[Any]], None] | None = None
+    ) -> _T:
         """Run to the end and return the result. Interrupted (Ctrl-C), the work is cancelled.
+
+        Args:
+            meanwhile: is called in the caller's thread with the future of the work.
 
         Raises:
             ClosedError: the loop has been stopped, perhaps meanwhile, or this is its own thread.
@@ -60,6 +65,8 @@ class LoopThread:
                 raise ClosedError("the client's thread has stopped, or would wait for itself")
             future = asyncio.run_coroutine_threadsafe(_outcome(work), self._loop)
         try:
+            if meanwhile is not None:
+                meanwhile(future)
             while not future.done():
                 with suppress(TimeoutError):
                     future.exception(_SIGNALS_S)

@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from holdfast.client.blocking.loop_thread import LoopThread
@@ -13,7 +14,7 @@ from holdfast.client.client import Client
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads, uses_gevent
 from holdfast.client.process.unsent_at_exit import LAST_SECONDS, exit_guard
-from holdfast.errors import ClosedError, HoldfastError, OverloadedError
+from holdfast.errors import ClosedError, FailedPreconditionError, HoldfastError, OverloadedError
 
 _T = TypeVar("_T")
 #: The arguments of one call of ``send``; the first is the topic.
@@ -46,6 +47,8 @@ class ThreadedClient:
         self._thread: LoopThread | None = None
         #: The latest thread, which may still be opening the client.
         self._started: LoopThread | None = None
+        #: The thread of a ``TestBus``, which the client uses and does not stop.
+        self._borrowed: LoopThread | None = None
         self._opening_locks: dict[bool, threading.RLock] = {}
         self._open_error: HoldfastError | None = None
         self._handed: deque[_Sent] = deque()
@@ -76,18 +79,43 @@ class ThreadedClient:
                 # Threads that waited for a failed attempt must not each add a timeout of their own.
                 raise self._open_error.copy()
             check_threads(own_thread=True)
-            thread = self._started = LoopThread()
+            thread = self._started = self._borrowed or LoopThread()
             FORKS.add_client(self)
             try:
                 thread.run(self.client.start())
             except BaseException as error:
                 self._open_error = error.copy() if isinstance(error, HoldfastError) else None
-                thread.stop()
+                self._stop(thread)
                 self._started = self._thread
                 raise
             self._thread, self.closed = thread, False
         exit_guard().open(self)
         return thread
+
+    @contextmanager
+    def borrowing(self, thread: LoopThread) -> Iterator[None]:
+        """Run on the thread of a ``TestBus``, which opens the asynchronous client. End as a closed client.
+
+        Raises:
+            FailedPreconditionError: the client is open.
+        """
+        if self._thread is not None and not self.closed:
+            raise FailedPreconditionError("the client is open: close it, or use connect_sync(lazy=True)")
+        self._reset()
+        self._thread = self._started = self._borrowed = thread
+        failed = True
+        try:
+            yield
+            failed = False
+        finally:
+            try:
+                self.close(failed=failed)
+            finally:
+                self._borrowed = None
+
+    def _stop(self, thread: LoopThread) -> None:
+        if thread is not self._borrowed:
+            thread.stop()
 
     @property
     def thread(self) -> LoopThread:
@@ -154,7 +182,7 @@ class ThreadedClient:
             thread.run(self._leave(failed=failed))
         finally:
             exit_guard().close(self)
-            thread.stop()
+            self._stop(thread)
         if not failed:
             self._raise_lost()
 

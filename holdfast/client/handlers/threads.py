@@ -6,6 +6,13 @@ import threading
 from collections.abc import Callable
 from queue import SimpleQueue
 
+_this_thread = threading.local()
+
+
+def run_calls_with(submit: Callable[[Callable[[], None]], object]) -> None:
+    """Give the calls of all ``Threads`` on the current thread's event loop to ``submit``, for a test."""
+    _this_thread.submit = submit
+
 
 class Threads:
     """Runs calls in up to ``limit`` threads, started as they are needed.
@@ -30,6 +37,9 @@ class Threads:
 
     def submit(self, call: Callable[[], None]) -> None:
         """Run a call in a thread. The call must not raise; it is queued while all threads are busy."""
+        if (submit := getattr(_this_thread, "submit", None)) is not None:
+            submit(call)
+            return
         self.unfinished.add(call)
         self._calls.put(call)
         if not self._idle.acquire(blocking=False) and self._started < self._limit:
