@@ -10,6 +10,7 @@ from typing import Any
 from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
+from holdfast.client.handlers.invoking import Apart
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler
@@ -19,6 +20,7 @@ from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import HoldfastError
 from holdfast.rpc.services.consume.delivery_wire import fetched_response
+from holdfast.testing.assertions import warn_of_assertion
 from holdfast.testing.broker import LocalBroker
 from holdfast.testing.clock import VirtualClock
 from holdfast.v1 import bus_pb2
@@ -189,6 +191,10 @@ class LocalRunner(Runner):
         super().__init__(handler, member, **named, on_begin=note)
         assert isinstance(member.link, LocalLink)
         self.link = member.link
+
+    def _ended(self, job: Job, error: BaseException | None, apart: Apart) -> None:
+        warn_of_assertion((job.handler or self.handler).name, error)
+        super()._ended(job, error, apart)
 
     @property
     def has_room(self) -> bool:
