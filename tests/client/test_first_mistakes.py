@@ -82,3 +82,33 @@ async def test_a_testbus_takes_the_clients_settings_of_a_topic(caplog):
         assert (topic.partitions, topic.priority, topic.backlog, caplog.text) == (2, "bulk", backlog, "")
         with pytest.raises(holdfast.InvalidArgumentError, match="max_record_bytes"):
             test.create_topic("other", max_record_bytes="1m")
+
+
+@pytest.mark.parametrize(
+    ("call", "unit", "timestamp"),
+    [
+        ("publish", "seconds", 1_790_000_000),
+        ("keyed", "milliseconds", 1_790_000_000_000),
+        ("many", "nanoseconds", 1_790_000_000_000_000_000),
+        ("transaction", "seconds", 900_000_000),
+    ],
+)
+async def test_an_event_time_in_another_unit_is_warned_of_once(bus, caplog, call, unit, timestamp):
+    async def publish(time):
+        if call == "many":
+            await bus.publish_many("billing.events", ["v"], timestamps=[time])
+        elif call == "transaction":
+            async with bus.transaction() as transaction:
+                transaction.publish("billing.events", "v", timestamp=time)
+        else:
+            key = str(time) if call == "keyed" else None
+            await bus.publish("billing.events", "v", timestamp=time, idempotency_key=key)
+
+    await bus.change_topic("billing.events", idempotency_ttl_ms="1h")
+    for fine in (1_790_000_000_000_000, 0, "1970-01-02T00:00Z"):
+        await publish(fine)
+    assert caplog.messages == []
+    await publish(timestamp)
+    await publish(timestamp + 1)
+    (message,) = caplog.messages
+    assert f"looks like {unit}" in message

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from holdfast.client.model.times import EventTimes
 from holdfast.client.model.types import Record
 from holdfast.client.publishing.transaction import MAX_BYTES, Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
@@ -39,6 +40,7 @@ class Scripted:
 
     def __init__(self, *answers: bus_pb2.TransactResponse | HoldfastError) -> None:
         self.answers = deque(answers)
+        self.event_times = EventTimes()
         self.requests: list[bus_pb2.TransactRequest] = []
         self.before: deque[Any] = deque()
 

@@ -22,6 +22,7 @@ from holdfast.errors import (
     InternalError,
     LeaseExpiredError,
 )
+from holdfast.text.plain_text import plain
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
@@ -200,6 +201,10 @@ class Link(ABC):
             self.core.clear_queue()
         else:
             self.failure = failure
+            # The program learns of the failure only when it asks for more records.
+            if self.core.records.open or self.core.records.unconfirmed:
+                text = "group %s: a member has stopped, and its unsettled records are delivered again: %s"
+                logger.error(text, self.core.hello.group, plain(failure.message))
         self._arrived.set()
         self._progress.set()
 

@@ -68,7 +68,7 @@ class Batcher(Settlement):
         on_work: called with a topic that had nothing to send and now has; sets ``armed``.
         on_full: called with a topic that has a full batch.
         on_doubt: called with a topic whose cached limit is old, and would refuse a record.
-        on_lost: called with the error of failed records that no caller awaits.
+        on_lost: called with the topic and the error of failed records that no caller awaits.
         priority: the wire value for all requests. With 0, each topic's own priority applies.
         on_settled: see ``Settlement``.
         traced: tell brokers which records belong to traces that are sampled.
@@ -85,7 +85,7 @@ class Batcher(Settlement):
         now: Callable[[], float],
         on_work: Callable[[TopicQueue], None],
         on_full: Callable[[TopicQueue], None],
-        on_lost: Callable[[HoldfastError], None],
+        on_lost: Callable[[str, HoldfastError], None],
         on_doubt: Callable[[TopicQueue], None] = lambda _: None,
         priority: int = 0,
         on_settled: OnSettled | None = None,
@@ -343,7 +343,7 @@ class Batcher(Settlement):
                 self.add(topic.name, value, key, time_us, batch.headers.get(index), future, batch.timeout)
             except RecordTooLargeError as error:
                 if future is None:
-                    self._on_lost(error)
+                    self._on_lost(topic.name, error)
                 elif not future.done():
                     future.set_exception(error)
         self.buffer.capacity = bound

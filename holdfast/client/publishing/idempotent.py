@@ -16,7 +16,7 @@ from typing import Any
 
 from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_idempotency_key, to_key
-from holdfast.client.model.times import to_seconds, to_us
+from holdfast.client.model.times import to_seconds
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import exit_guard
@@ -159,10 +159,14 @@ class KeyedProducer:
         lane: Lane,
         priority: int,
     ) -> AckFuture:
+        connection = self._connection
+        time_us = (
+            connection.effects.wall_us() if timestamp is None else connection.event_times.to_us(timestamp)
+        )
         record = records_pb2.Record(
             key=b"" if key is None else to_key(key),
             value=to_value(value),
-            timestamp_us=self._connection.effects.wall_us() if timestamp is None else to_us(timestamp),
+            timestamp_us=time_us,
         )
         for name, text in pairs or ():
             record.headers.add(name=name, value=text)

@@ -14,13 +14,14 @@ import grpc
 
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_key
-from holdfast.client.model.times import to_seconds, to_us
+from holdfast.client.model.times import to_seconds
 from holdfast.client.model.types import BatchAck, PublishSummary
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import exit_guard
 from holdfast.client.publishing.batcher import Batcher
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, Delivery, PublishBatch, TopicQueue
 from holdfast.client.publishing.expiry import Expiry
+from holdfast.client.publishing.failed_sends import FailedSends
 from holdfast.client.publishing.lanes import Lane, Lanes
 from holdfast.client.publishing.pauses import scope
 from holdfast.client.publishing.reservations import Reservations
@@ -90,6 +91,7 @@ class Producer:
         self.loop = self._loop = asyncio.get_running_loop()
         self._new_future = self._loop.create_future
         self._wall_us = connection.effects.wall_us
+        self._event_us = connection.event_times.to_us
         self._spans = PublishSpans(enabled=bool(options.trace_context), unsampled=options.propagate_unsampled)
         self._metrics = client_metrics()
         #: The broker that the last stream led to.
@@ -118,6 +120,7 @@ class Producer:
         #: The task that asks for a topic's limit again. No record waits for it.
         self._refreshing: asyncio.Task[None] | None = None
         self._lost: HoldfastError | None = None
+        self._failed_sends = FailedSends()
         self._sending = False
         #: This timer resumes the stream after a refusal.
         self._pause: asyncio.TimerHandle | None = None
@@ -187,7 +190,7 @@ class Producer:
         elif type(key) is not bytes:
             key = to_key(key)
         # The time is taken before batching, so that a replay from "now" finds no record published earlier.
-        stamp = self._wall_us() if timestamp is None else to_us(timestamp)
+        stamp = self._wall_us() if timestamp is None else self._event_us(timestamp)
         extra = self._spans.begin(topic)
         wait = self._timeout
         if timeout is not None and timeout > wait:
@@ -212,7 +215,7 @@ class Producer:
     ) -> PublishSummary:
         """See ``Client.publish_many``."""
         self.check(topic)
-        contents, key_column, stamps = _columns(values, keys, timestamps, self._wall_us)
+        contents, key_column, stamps = _columns(values, keys, timestamps, self._wall_us, self._event_us)
         if not contents:
             return PublishSummary(topic, 0, ())
         extra = self._spans.begin(topic, len(contents))
@@ -429,8 +432,10 @@ class Producer:
         records = batch.count or len(batch.values)
         metrics.published(batch.queue.topic.name, server, self._loop.time() - batch.opened, records, error)
 
-    def _on_lost(self, error: HoldfastError) -> None:
+    def _on_lost(self, topic: str, error: HoldfastError) -> None:
         self._lost = self._lost or error
+        if not isinstance(error, ClosedError):  # Whoever ends the client reports the unsent records.
+            self._failed_sends.log(topic, error, self._loop.time())
 
     # -- topics ------------------------------------------------------------------------
 
@@ -725,6 +730,7 @@ def _columns(
     keys: Sequence[Key | None] | None,
     timestamps: Sequence[Any] | None,
     wall_us: Callable[[], int],
+    event_us: Callable[[Any], int],
 ) -> tuple[Sequence[bytes], list[bytes] | None, Sequence[int]]:
     encoded = to_values(values)
     count = len(encoded)
@@ -739,4 +745,4 @@ def _columns(
         raise InvalidArgumentError(
             f"{len(timestamps)} timestamps for {count} values", metadata={"field": "timestamps"}
         )
-    return encoded, column, [to_us(timestamp) for timestamp in timestamps]
+    return encoded, column, list(map(event_us, timestamps))

@@ -63,7 +63,7 @@ class Settlement:
 
     Args:
         compression: used to encode the parts of a batch that is split.
-        on_lost: called with the error of failed records that no caller awaits.
+        on_lost: called with the topic and the error of failed records that no caller awaits.
         on_settled: called with each batch and its error, if any, for metrics.
     """
 
@@ -71,7 +71,7 @@ class Settlement:
         self,
         buffer: Buffer,
         compression: Compression,
-        on_lost: Callable[[HoldfastError], None],
+        on_lost: Callable[[str, HoldfastError], None],
         on_settled: OnSettled | None = None,
     ) -> None:
         self._compression = compression
@@ -358,7 +358,7 @@ class Settlement:
         if self._on_settled is not None:
             self._on_settled(batch, error)
         if not batch.fail(error):
-            self._on_lost(error)
+            self._on_lost(batch.queue.topic.name, error)
 
 
 def _follows(batch: PublishBatch) -> bool:

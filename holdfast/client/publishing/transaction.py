@@ -194,7 +194,7 @@ class Transaction:
         record_key = b"" if key is None else to_key(key)
         content = to_value(value)
         pairs = to_headers(headers, self._spans.begin(topic, len(self._order))) or ()
-        time_us = self._wall_us() if timestamp is None else to_us(timestamp)
+        time_us = self._wall_us() if timestamp is None else self._connection.event_times.to_us(timestamp)
         mark = b"" if idempotency_key is None else to_idempotency_key(idempotency_key)
         self._reserve(len(record_key) + len(content) + sum([len(name) + len(held) for name, held in pairs]))
         records = self._topics.get(topic)

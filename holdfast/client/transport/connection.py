@@ -12,7 +12,7 @@ from typing import TypeVar, cast
 import grpc
 from google.protobuf.message import Message
 
-from holdfast.client.model.times import Duration, to_seconds
+from holdfast.client.model.times import Duration, EventTimes, to_seconds
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads
@@ -30,7 +30,7 @@ from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
 from holdfast.client.transport.shared_requests import SharedRequests
-from holdfast.client.transport.tasks import cancel
+from holdfast.client.transport.tasks import cancel, log_crash
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.wake_check import check_after_sleep
 from holdfast.errors import (
@@ -138,6 +138,7 @@ class Connection:
         self._following: list[asyncio.Task[None]] = []
         self._term = KnownTerm()
         self.history = KnownHistory()
+        self.event_times = EventTimes()
         self._shared = SharedRequests(self.history)
         self._history_watch = HistoryWatch(self.history, self._move_to)
         #: Discovered addresses that lead to another cluster, and until when they are not used.
@@ -231,6 +232,8 @@ class Connection:
             self._following.append(self.loop.create_task(self._await_history()))
         if self._credentials.follows_files:
             self._following.append(self.loop.create_task(self._follow_files()))
+        for task in self._following:
+            task.add_done_callback(log_crash)
 
     async def disconnect(self) -> None:
         """Close all gRPC channels until the next call. Interrupted calls are retried."""

@@ -15,7 +15,7 @@ import grpc
 
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.history import KnownHistory
-from holdfast.client.transport.tasks import cancel
+from holdfast.client.transport.tasks import cancel, log_crash
 from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
 from holdfast.v1.methods import Cluster
 
@@ -47,6 +47,7 @@ class HistoryWatch:
         """Start a check in the background, unless one is running."""
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._check(given, standbys))
+            self._task.add_done_callback(log_crash)
 
     async def wait(self, timeout: float) -> None:
         """Wait up to ``timeout`` seconds for a running check."""

@@ -1,10 +1,19 @@
-"""Ends tasks so that they keep none of gRPC's calls alive."""
+"""Ends tasks so that they keep none of gRPC's calls alive, and logs those that crash."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Sequence
 from typing import Any
+
+logger = logging.getLogger(__name__)
+
+
+def log_crash(task: asyncio.Task[Any]) -> None:
+    """Log the exception of a finished background task, whose result nobody reads."""
+    if not task.cancelled() and (failure := task.exception()) is not None:
+        logger.error("a background task of the client stopped unexpectedly", exc_info=failure)
 
 
 async def cancel(tasks: Sequence[asyncio.Task[Any]]) -> None:

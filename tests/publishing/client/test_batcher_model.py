@@ -51,7 +51,7 @@ class World:
             now=lambda: self.now,
             on_work=self._on_work,
             on_full=self.full.append,
-            on_lost=self.lost.append,
+            on_lost=lambda topic, error: self.lost.append(error),
         )
         self.topic: TopicQueue = self.batcher.topic("t")
         self.batcher.route(self.topic, partitions, 0)
