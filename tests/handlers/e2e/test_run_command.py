@@ -13,12 +13,12 @@ import pytest
 
 import holdfast
 from holdfast.chaos.ports import free_ports
-from holdfast.cli.actions import worker_probes
-from holdfast.cli.actions.worker_start import WorkerStart
 from holdfast.cli.run import run
 from holdfast.client.transport.connection import Connection
 from holdfast.common.members import Address
 from holdfast.errors import TlsError, UnauthenticatedError, UnavailableError
+from holdfast.integrations.running import probes as worker_probes
+from holdfast.integrations.running.start import WorkerStart
 from holdfast.testing import embedded_broker
 from tests.support.waiting import eventually
 

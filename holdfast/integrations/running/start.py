@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import signal
 import sys
 import time
@@ -12,12 +13,13 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import holdfast
-from holdfast.cli.actions.worker_probes import serve_probes
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.members import Address
 from holdfast.common.opening import OPENER, Attempt
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import UnavailableError
+from holdfast.integrations.running.probes import serve_probes
+from holdfast.integrations.running.supervisor import answer_supervisor
 from holdfast.text.plain_text import plain
 
 logger = logging.getLogger("holdfast.run")
@@ -30,19 +32,31 @@ class WorkerStart(ExitStack):
         bus: the worker's client, once it is open. From then on the probes ask the client.
     """
 
-    def __init__(self, health: Address | None) -> None:
+    def __init__(self, health: Address | None, channel: int | None = None, grace: float = 0.0) -> None:
         super().__init__()
         self.bus: holdfast.Client | holdfast.SyncClient | None = None
-        self._health = health
+        self._health, self._channel, self._grace = health, channel, grace
         self._port: int | None = None
         self._status = WorkerStatus(WorkerState.STARTING)
 
     def serve(self) -> int | None:
-        """Serve the probes if they are wanted and not served yet, and return their port."""
+        """Begin to answer the supervisor or the probes, if there are any, and return the probes' port."""
+        if self._channel is not None:
+            answer_supervisor(self._channel, self._current_status, self._stop)
+            self._channel = None
         if self._health is not None and self._port is None:
-            probes = serve_probes(self._health, lambda: self.bus.worker_status if self.bus else self._status)
-            self._port = self.enter_context(probes)
+            self._port = self.enter_context(serve_probes(self._health, self._current_status))
         return self._port
+
+    def _current_status(self) -> WorkerStatus:
+        return self.bus.worker_status if self.bus else self._status
+
+    def _stop(self) -> None:
+        if self.bus:
+            self.bus.stop(grace=self._grace)
+        elif self._status.state is not WorkerState.STOPPING:
+            self._status = WorkerStatus(WorkerState.STOPPING)
+            os.kill(os.getpid(), signal.SIGTERM)
 
     @contextmanager
     def waiting_for_brokers(self) -> Iterator[None]:

@@ -1,0 +1,1 @@
+"""Runs a client as a worker process, for ``holdfast run`` and ``manage.py holdfast_worker``."""

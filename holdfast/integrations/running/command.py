@@ -1,0 +1,121 @@
+"""Carries out the options of a command that starts a worker."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import os
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack
+from contextvars import copy_context
+
+import holdfast
+from holdfast.common.members import Address
+from holdfast.errors import InvalidArgumentError
+from holdfast.integrations.extras import needs_extra
+from holdfast.integrations.running.probes import parse_health, serve_probes
+from holdfast.integrations.running.start import WorkerStart
+from holdfast.integrations.running.supervisor import CHANNEL, Supervisor
+from holdfast.text.log_format import JsonFormatter, TextFormatter
+
+logger = logging.getLogger("holdfast.run")
+
+#: After the grace, a reloaded worker has so many seconds to leave its groups before it is killed.
+_LEAVE_SECONDS = 5
+#: This many processes fit the usual limit of 1,024 open files.
+_MOST_WORKERS = 256
+
+
+def run_worker(
+    load: Callable[[], holdfast.Client | holdfast.SyncClient],
+    name: str,
+    *,
+    grace: float,
+    workers: int = 1,
+    health: str | None = None,
+    log_level: str = "info",
+    as_json: bool = False,
+) -> int:
+    """Run the handlers of the client that ``load`` returns, and return the exit status.
+
+    With several workers, this process only supervises. Each worker runs its command line again.
+
+    Raises:
+        HoldfastError: an option is wrong, or the worker has failed.
+    """
+    address = None if health is None else parse_health(health)
+    channel = os.environ.pop(CHANNEL, None)
+    if workers != 1 and channel is None:
+        if not 1 <= workers <= _MOST_WORKERS:
+            raise InvalidArgumentError(f"--workers must be between 1 and {_MOST_WORKERS}, not {workers}")
+        configure_logging(log_level, as_json=as_json)
+        return _supervise(workers, grace, address)
+    with WorkerStart(address) if channel is None else WorkerStart(None, int(channel), grace) as start:
+        # The program may yet configure logging. Until then, warnings have the format of the later lines.
+        start.callback(setattr, logging, "lastResort", logging.lastResort)
+        logging.lastResort = _log_handler(as_json=as_json)
+        with start.waiting_for_brokers():
+            bus = load()
+        configure_logging(log_level, as_json=as_json)
+        logger.info("starting %s in process %d", name, os.getpid())
+        if (port := start.serve()) is not None:
+            logger.info("serving /healthz and /readyz on port %d", port)
+        if isinstance(bus, holdfast.SyncClient):
+            with start.waiting_for_brokers():
+                start.bus = start.enter_context(bus)
+            bus.run(grace=grace)
+        else:
+            runner = start.enter_context(asyncio.Runner())
+            with start.waiting_for_brokers():
+                start.bus = runner.run(bus.start(), context=copy_context())
+            runner.run(_run_handlers(bus, grace))
+    logger.info("stopped")
+    return 0
+
+
+async def _run_handlers(bus: holdfast.Client, grace: float) -> None:
+    async with bus:
+        await bus.run(grace=grace)
+
+
+def _supervise(workers: int, grace: float, address: Address | None) -> int:
+    if sys.platform == "win32":
+        raise InvalidArgumentError("--workers does not work on Windows: start the command several times")
+    supervisor = Supervisor(workers, grace)
+    logger.info("supervising %d workers in process %d", workers, os.getpid())
+    with ExitStack() as probes:
+        if address is not None:
+            port = probes.enter_context(serve_probes(address, supervisor.status))
+            logger.info("serving /healthz and /readyz on port %d", port)
+        return supervisor.run()
+
+
+def _log_handler(*, as_json: bool) -> logging.Handler:
+    handler = logging.StreamHandler()
+    handler.setFormatter(JsonFormatter() if as_json else TextFormatter())
+    return handler
+
+
+def configure_logging(level: str, *, as_json: bool) -> None:
+    """Log to standard error, unless the program has configured logging."""
+    logging.basicConfig(level=level.upper(), handlers=[_log_handler(as_json=as_json)])
+    logging.captureWarnings(capture=True)
+
+
+def run_reloading(function: str, arguments: list[str], grace: float) -> None:
+    """Call the named function with ``arguments`` in a new process, and again when a Python file changes."""
+    with needs_extra("reload"):
+        from watchfiles import PythonFilter, run_process  # noqa: PLC0415  (It is an extra.)
+
+    # Python would reuse the cached bytecode after an edit that keeps the file's size within one second.
+    os.environ["PYTHONDONTWRITEBYTECODE"] = "1"
+    run_process(
+        os.getcwd(),
+        target=function,
+        args=(arguments,),
+        watch_filter=PythonFilter(),
+        sigint_timeout=math.ceil(grace) + _LEAVE_SECONDS,
+        ignore_permission_denied=True,
+    )

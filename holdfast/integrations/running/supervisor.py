@@ -1,0 +1,194 @@
+"""Runs a worker in several processes, and restarts a process that ends.
+
+Each process runs the supervisor's own command line again, so it inherits no threads and no connections. It
+leads a session of its own: a terminal's Ctrl-C reaches only the supervisor, and one signal ends the process
+with all its children.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+
+from holdfast.common.worker_states import WorkerState, WorkerStatus
+
+logger = logging.getLogger("holdfast.run")
+
+#: This variable gives a supervised process the file descriptor of its channel to the supervisor.
+CHANNEL = "HOLDFAST_SUPERVISOR_FD"
+#: The supervisor sends one of these requests, and the process answers both with its status.
+_REPORT, _STOP = b"?", b"!"
+_POLL_SECONDS = 0.1
+#: A process that does not answer for this long is stuck.
+_SILENT_SECONDS = 30.0
+#: The pause before a restart doubles between these bounds. It is reset after a run as long as the longest.
+_FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
+#: After the grace, a process has this many seconds to end before it is killed.
+_CLOSING_SECONDS = 60.0
+#: A command ends with this status if it cannot load the program.
+_USAGE = 2
+
+
+def answer_supervisor(channel: int, status: Callable[[], WorkerStatus], stop: Callable[[], object]) -> None:
+    """Answer the supervisor's requests on a thread, and kill this process when the supervisor is gone."""
+
+    def answer() -> None:
+        with socket.socket(fileno=channel) as stream, suppress(ConnectionError):
+            while request := stream.recv(1):
+                if request == _STOP:
+                    stop()
+                now = status()
+                stream.sendall(f"{now.state.name} {now.reason:.500}".encode(errors="replace"))
+        os.killpg(0, signal.SIGKILL)
+
+    threading.Thread(target=answer, name="holdfast-supervised", daemon=True).start()
+
+
+class _Process:
+    """Starts one worker process, and keeps its latest status."""
+
+    def __init__(self, pause: float = 0.0) -> None:
+        #: The pause that preceded this start.
+        self.pause = pause
+        self.started = time.monotonic()
+        self.status = WorkerStatus(WorkerState.STARTING)
+        #: The time of the latest answer. A process answers only after it has imported the program.
+        self.answered = math.inf
+        #: The time of the restart, once the process has ended.
+        self.restart_at = math.inf
+        self._channel, channel = socket.socketpair()
+        lifeline, self._lifeline = os.pipe()
+        self._channel.sendall(_REPORT)
+        self._channel.setblocking(False)
+        with channel, open(lifeline, "rb"):
+            self.popen = subprocess.Popen(
+                [sys.executable, *sys.orig_argv[1:]],
+                env={**os.environ, CHANNEL: str(channel.fileno())},
+                pass_fds=(channel.fileno(), lifeline),
+                start_new_session=True,
+            )
+            if sys.platform == "linux":
+                import fcntl  # noqa: PLC0415  (Windows lacks it.)
+
+                # The kernel kills the group when the supervisor's end of the pipe closes. Unlike the thread
+                # of `answer_supervisor`, that works during an import, and while C code holds the GIL.
+                fcntl.fcntl(lifeline, fcntl.F_SETOWN, -self.popen.pid)
+                fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+                fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
+
+    def ask(self, request: bytes) -> None:
+        """Read the answer to the previous request, and if it has come, send the next request."""
+        with suppress(BlockingIOError, ConnectionError):
+            if answer := self._channel.recv(4096):
+                state, _, reason = answer.decode().partition(" ")
+                self.status, self.answered = WorkerStatus(WorkerState[state], reason), time.monotonic()
+                self._channel.sendall(request)
+        if time.monotonic() - self.answered > _SILENT_SECONDS:
+            self.status = WorkerStatus(WorkerState.STUCK, "it does not answer the supervisor")
+
+    def close(self) -> None:
+        """Kill whatever is left of the process and its children."""
+        if self._channel.fileno() >= 0:
+            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group of zombies.
+                os.killpg(self.popen.pid, signal.SIGKILL)
+            self.popen.wait()
+            self._channel.close()
+            os.close(self._lifeline)
+
+
+class Supervisor:
+    """Keeps a number of worker processes running until Ctrl-C or SIGTERM."""
+
+    def __init__(self, count: int, grace: float) -> None:
+        self._count, self._grace = count, grace
+        self._processes: list[_Process] = []
+        self._kill_at = math.inf
+
+    def status(self) -> WorkerStatus:
+        """Return the status of the process that is furthest from working. Any thread may ask."""
+        statuses = {each.status: each.popen.pid for each in list(self._processes)}
+        if not statuses:
+            return WorkerStatus(WorkerState.STARTING)
+        worst = max(statuses, key=lambda status: list(WorkerState).index(status.state))
+        return worst._replace(reason=worst.reason and f"process {statuses[worst]}: {worst.reason}")
+
+    def run(self) -> int:
+        """Run the processes until all have stopped, and return the exit status."""
+        with ExitStack() as undo:
+            for number in (signal.SIGINT, signal.SIGTERM):
+                undo.callback(signal.signal, number, signal.signal(number, self._stop))
+            for number in (signal.SIGUSR1, signal.SIGUSR2):
+                undo.callback(signal.signal, number, signal.signal(number, self._pass_on))
+            undo.callback(lambda: [each.close() for each in self._processes])
+            self._processes.extend(_Process() for _ in range(self._count))
+            while self._kill_at == math.inf:
+                self._processes = [self._keep_running(each) for each in self._processes]
+                time.sleep(_POLL_SECONDS)
+            return self._wait_for_all()
+
+    def _keep_running(self, process: _Process) -> _Process:
+        """Return the process, or its successor once the pause after its end is over."""
+        now, code = time.monotonic(), process.popen.poll()
+        if now >= process.restart_at:
+            return _Process(process.pause)
+        if code is None:
+            process.ask(_REPORT)
+        elif code == _USAGE and not process.pause:
+            self._stop()  # No restart can correct the command line or the program.
+        elif process.restart_at == math.inf:
+            process.close()
+            pause = 0.0 if now - process.started > _LONGEST_PAUSE else 2 * process.pause
+            process.pause = min(max(pause, _FIRST_PAUSE), _LONGEST_PAUSE)
+            process.restart_at = now + process.pause
+            reason = f"{_describe_end(code)}; restarting it in {process.pause:g} s"
+            process.status = WorkerStatus(WorkerState.WAITING, reason)
+            logger.log(logging.ERROR if code else logging.INFO, "process %d %s", process.popen.pid, reason)
+        return process
+
+    def _wait_for_all(self) -> int:
+        """Stop the processes, and return the first status of a failure, or 0."""
+        failure, running = 0, [each for each in self._processes if each.restart_at == math.inf]
+        logger.info("stopping %d processes; a second signal cancels their calls", len(running))
+        for process in running:
+            if process.answered == math.inf:
+                process.popen.terminate()
+        while running:
+            for process in list(running):
+                if process.answered < math.inf:
+                    # systemd signals every process, so a worker would take a signal for its second one.
+                    process.ask(_STOP)
+                process.status = WorkerStatus(WorkerState.STOPPING)
+                if time.monotonic() >= self._kill_at:
+                    process.close()
+                if (code := process.popen.poll()) is not None:
+                    running.remove(process)
+                    if code and (process.answered < math.inf or code == _USAGE):
+                        logger.error("process %d %s", process.popen.pid, _describe_end(code))
+                        failure = failure or max(code, 1)
+            time.sleep(_POLL_SECONDS)
+        return failure
+
+    def _stop(self, number: int = 0, _: object = None) -> None:
+        if self._kill_at == math.inf:
+            self._kill_at = time.monotonic() + self._grace + _CLOSING_SECONDS
+        elif number:
+            # A worker cancels its calls at its second signal, and two equal signals may arrive as one.
+            self._pass_on(signal.SIGTERM)
+            self._pass_on(signal.SIGINT)
+
+    def _pass_on(self, number: int, _: object = None) -> None:
+        for process in self._processes:
+            process.popen.send_signal(number)
+
+
+def _describe_end(code: int) -> str:
+    return f"was killed by signal {-code}" if code < 0 else f"ended with status {code}"

@@ -1,0 +1,167 @@
+"""`holdfast run --workers`: restarts, signals and probes of several processes."""
+
+import asyncio
+import os
+import re
+import signal
+import sys
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import httpx
+import pytest
+
+import holdfast
+from holdfast.cli.run import run
+from holdfast.integrations.running import supervisor
+from holdfast.testing import embedded_broker
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+
+APP = """
+import logging, os, subprocess, time, holdfast
+bus = holdfast.{connect}({address!r})
+
+@bus.subscriber("jobs", group="work", timeout=300)
+def work(job: str):
+    child = subprocess.Popen(["sleep", "300"])
+    logging.info("%s began in %d with child %d", job, os.getpid(), child.pid)
+    while not os.path.exists(job):
+        time.sleep(0.02)
+    logging.info("%s ended", job)
+"""
+
+
+def runs(pid):
+    with suppress(FileNotFoundError, ProcessLookupError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    return False
+
+
+@asynccontextmanager
+async def supervised(folder, program):
+    """Yield a supervisor of two workers, and a function that waits for matches in its log."""
+    (folder / "app.py").write_text(program)
+    log = folder / "log"
+
+    async def logged(pattern, times=1):
+        return await eventually(
+            lambda: re.findall(pattern, log.read_text()), lambda all: len(all) >= times, explain=log.read_text
+        )
+
+    with log.open("w") as output:
+        command = [sys.executable, "-m", "holdfast.cli", "run", "app:bus", "--workers", "2"]
+        process = await asyncio.create_subprocess_exec(
+            *command, "--health", "127.0.0.1:0", cwd=folder, stderr=output
+        )
+    try:
+        yield process, logged
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+
+
+@pytest.fixture
+async def address():
+    async with embedded_broker() as address, holdfast.connect(address) as bus:
+        await bus.create_topic("jobs")
+        await bus.publish("jobs", "first")
+        yield address
+
+
+@pytest.mark.slow
+async def test_a_killed_worker_is_replaced_and_a_signal_to_all_processes_counts_once(tmp_path, address):
+    async def ready():
+        return (await http.get(f"http://127.0.0.1:{port}/readyz")).text
+
+    program = APP.format(connect="connect_sync", address=address)
+    async with supervised(tmp_path, program) as (process, logged), httpx.AsyncClient(trust_env=False) as http:
+        [port] = await logged(r"on port (\d+)")
+        await eventually(ready, "ok\n".__eq__)
+        [(worker, child)] = await logged(r"first began in (\d+) with child (\d+)")
+        os.kill(int(worker), signal.SIGKILL)
+        await logged(f"ERROR .* process {worker} was killed by signal 9; restarting it in 0.5 s")
+        await eventually(lambda: not runs(child))
+        workers = await logged(r"starting app:bus in process (\d+)", 3)
+        await eventually(ready, "ok\n".__eq__)
+        _, (busy, child) = await logged(r"first began in (\d+) with child (\d+)", 2)
+
+        # systemd signals every process of a service.
+        process.terminate()
+        os.kill(int(busy), signal.SIGTERM)
+        await logged("stopping when what runs has ended")
+        await eventually(lambda: [pid for pid in workers if runs(pid)] == [busy])
+        assert await ready() == "stopping\n"
+        (tmp_path / "first").touch()
+        assert await process.wait() == 0
+        await logged("first ended")
+        await eventually(lambda: not runs(child))
+
+
+@pytest.mark.slow
+async def test_a_second_signal_cancels_the_calls(tmp_path, address):
+    async with supervised(tmp_path, APP.format(connect="connect", address=address)) as (process, logged):
+        await logged("first began")
+        process.send_signal(signal.SIGINT)
+        await logged("stopping when what runs has ended")
+        process.send_signal(signal.SIGINT)
+        await logged("calls cancelled and given back: 1")
+        assert await process.wait() == 0
+
+
+@pytest.mark.slow
+async def test_no_process_outlives_a_killed_supervisor_even_while_it_holds_the_gil(tmp_path):
+    program = """
+import ctypes, logging, os, signal, subprocess
+signal.signal(signal.SIGUSR1, lambda *_: logging.warning("got SIGUSR1"))
+logging.warning("pids %d %d", os.getpid(), subprocess.Popen(["sleep", "300"]).pid)
+while True:
+    ctypes.PyDLL(None).sleep(1)
+"""
+    async with supervised(tmp_path, program) as (process, logged):
+        pids = [pid for pair in await logged(r"pids (\d+) (\d+)", 2) for pid in pair]
+        process.send_signal(signal.SIGUSR1)
+        await logged("got SIGUSR1", 2)
+        assert all(map(runs, pids))
+        process.kill()
+        await eventually(lambda: not any(map(runs, pids)))
+
+
+@pytest.mark.slow
+async def test_a_program_that_cannot_be_imported_ends_the_supervisor(tmp_path):
+    async with supervised(tmp_path, "import a_missing_library") as (process, logged):
+        await logged("a_missing_library")
+        assert await process.wait() == 2
+
+
+def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: now)
+    ended = SimpleNamespace(pid=7, poll=lambda: 1, wait=lambda: 1)
+    monkeypatch.setattr(supervisor, "time", clock)
+    monkeypatch.setattr(supervisor, "sys", SimpleNamespace(executable="", orig_argv=[], platform=""))
+    monkeypatch.setattr(supervisor.subprocess, "Popen", lambda *_, **__: ended)
+    monkeypatch.setattr(supervisor.os, "killpg", lambda *_: None)
+    now, pauses = 0.0, []
+    keep_running, process = supervisor.Supervisor(1, 0)._keep_running, supervisor._Process()
+    for lifetime in [1] * 8 + [31]:
+        now += lifetime
+        assert keep_running(process) is keep_running(process) is process
+        assert str(process.status).startswith("waiting: ended with status 1")
+        pauses.append(process.restart_at - now)
+        now = process.restart_at
+        process = keep_running(process)
+    now += 1
+    process.answered = now - 31
+    process.ask(b"?")
+    process.close()
+    assert pauses == [0.5, 1, 2, 4, 8, 16, 30, 30, 0.5]
+    assert process.status.state is holdfast.WorkerState.STUCK
+
+
+@pytest.mark.parametrize("options", [["--workers", "0"], ["--workers", "2", "--reload"]])
+def test_wrong_options_are_refused(options, capsys):
+    assert run(["run", "app:bus", *options]) != 0
+    assert "--workers" in capsys.readouterr().err
