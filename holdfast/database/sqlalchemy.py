@@ -32,8 +32,13 @@ def of_dialect(connection: Connection, known: Mapping[str, _S]) -> _S:
     return found
 
 
-def through(session: object, work: Callable[[Connection], _T]) -> _T | Coroutine[Any, Any, _T]:
-    """Do it on the session's connection, at once or as a coroutine.
+def through(
+    session: object, work: Callable[[Connection], _T], *, flush: bool = False
+) -> _T | Coroutine[Any, Any, _T]:
+    """Do the work on the session's connection, at once or as a coroutine.
+
+    Args:
+        flush: first send the ORM's pending changes, if a query of the session would.
 
     Raises:
         DatabaseError: it is no session of SQLAlchemy's, or there is no SQLAlchemy.
@@ -44,14 +49,20 @@ def through(session: object, work: Callable[[Connection], _T]) -> _T | Coroutine
         from sqlalchemy.orm import Session, scoped_session  # noqa: PLC0415
     except ImportError as error:
         raise no_driver("SQLAlchemy 2", "sqlalchemy[asyncio]") from error
+
+    def in_session(plain: Session) -> _T:
+        if flush:
+            plain._autoflush()  # Unlike `flush`, this respects `no_autoflush` and works in a flush's events.
+        return work(plain.connection())
+
     if isinstance(session, scoped_session | async_scoped_session):
         session = session()
     if isinstance(session, AsyncSession):
-        return session.run_sync(lambda plain: work(plain.connection()))
+        return session.run_sync(in_session)
     if isinstance(session, AsyncConnection):
         return session.run_sync(work)
     if isinstance(session, Session):
-        return work(session.connection())
+        return in_session(session)
     if isinstance(session, Connection):
         return work(session)
     raise no_connection(session, "a session or connection of SQLAlchemy 2")

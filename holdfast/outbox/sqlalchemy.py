@@ -90,6 +90,8 @@ class SqlAlchemyOutbox(Rows):
     ) -> Coroutine[Any, Any, None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 
+        A session is flushed first, as before a query, so that the locks of changed rows order the records.
+
         Raises:
             InvalidArgumentError, RecordTooLargeError: the record is invalid or too large.
             DatabaseError: the session is in AUTOCOMMIT.
@@ -101,7 +103,7 @@ class SqlAlchemyOutbox(Rows):
             check_transaction(connection)
             execute(connection, self._put_sql, row)
 
-        return through(session, work)
+        return through(session, work, flush=True)
 
     @overload
     def resend(self, session: Sync, topic: str | None = None) -> int: ...

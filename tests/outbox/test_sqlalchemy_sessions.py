@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, create_async_engine
-from sqlalchemy.orm import scoped_session, sessionmaker
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
 from holdfast import Record
 from holdfast.inbox import SqlAlchemyInbox
@@ -16,12 +16,22 @@ BODIES = sa.text("SELECT body FROM holdfast_outbox")
 outbox, inbox = SqlAlchemyOutbox(), SqlAlchemyInbox("billing")
 
 
+class Base(DeclarativeBase):
+    pass
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    id: Mapped[int] = mapped_column(primary_key=True)
+
+
 @pytest.fixture
 def engine():
     made = sa.create_engine("sqlite://")
     with made.begin() as db:
         outbox.create(db)
         inbox.create(db)
+        Base.metadata.create_all(db)
     yield made
     made.dispose()
 
@@ -36,6 +46,7 @@ async def async_engine():
     async with made.begin() as db:
         await outbox.create(db)
         await inbox.create(db)
+        await db.run_sync(Base.metadata.create_all)
     yield made
     await made.dispose()
 
@@ -73,3 +84,37 @@ async def test_aiosqlite_is_refused_if_nothing_begins_a_transaction(async_engine
     async with async_engine.begin() as db:
         with pytest.raises(DatabaseError, match="autocommit"):
             await outbox.put(db, "orders", b"v")
+
+
+def inserted_tables(engine):
+    tables = []
+    sa.event.listen(engine, "before_cursor_execute", lambda *call: tables.extend(call[2].split()[2:3]))
+    return tables
+
+
+@pytest.mark.parametrize(
+    ("autoflush", "order"), [(True, ["orders", "holdfast_outbox"]), (False, ["holdfast_outbox", "orders"])]
+)
+def test_put_flushes_first_whenever_a_query_would(engine, autoflush, order):
+    tables = inserted_tables(engine)
+    with Session(engine, autoflush=autoflush) as db, db.begin():
+        db.add(Order(id=1))
+        outbox.put(db, "orders", b"v")
+    assert tables == order
+
+
+async def test_put_flushes_an_asynchronous_session_first(async_engine):
+    tables = inserted_tables(async_engine.sync_engine)
+    async with async_sessionmaker(async_engine).begin() as db:
+        db.add(Order(id=1))
+        await outbox.put(db, "orders", b"v")
+    assert tables == ["orders", "holdfast_outbox"]
+
+
+@pytest.mark.parametrize("event", ["before_flush", "after_flush"])
+def test_put_works_in_the_events_of_a_flush(engine, event):
+    with Session(engine) as db, db.begin():
+        sa.event.listen(db, event, lambda *_: outbox.put(db, "orders", b"from the event"))
+        db.add(Order(id=1))
+        outbox.put(db, "orders", b"v")
+        assert db.scalars(BODIES).all() == [b"from the event", b"v"]
