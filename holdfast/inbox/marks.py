@@ -44,6 +44,8 @@ KEEP = 86_400.0
 _MAX_CONSUMER = 249
 #: A crash usually repeats fewer records than this. Each further warning takes ten times as many.
 _MANY_SKIPS = 100
+#: The clocks of a worker and a broker may differ by this many seconds when a record's age is judged.
+_CLOCK_MARGIN = 600.0
 
 
 class MarkExpiredError(RejectRecord):
@@ -103,7 +105,8 @@ class Marks:
         if known is not None and known < 0 and not record.redriven:
             raise self._expired(record, "POSITION")
         own = self._at(record.topic, record.partition, record.offset, record.append_time_us)
-        marked = yield sql.begin, own
+        age = self._now() - record.append_time_us / 1e6
+        marked = yield sql.begin, own | {"is_young": age < max(self.keep / 2, self.keep - _CLOCK_MARGIN)}
         if not marked and (horizon := (yield sql.refusing, own)) is not None:
             raise self._expired(record, horizon + 1)
         if marked and (original := self.mark(record)) != own:
@@ -180,7 +183,13 @@ class Marks:
             InvalidArgumentError: the time is out of range.
         """
         keep = self.keep if keep is None else _checked(keep)
-        self.keep = min(self.keep, keep)
+        if keep < self.keep:
+            text = (
+                "inbox %r is pruned with keep=%g, but was created with keep=%g; create it with the shorter "
+                "time, or at PostgreSQL's level SERIALIZABLE a seek can repeat effects"
+            )
+            logger.warning(text, self.consumer, keep, self.keep)
+            self.keep = keep
         if keep == math.inf:
             return
         for (topic, partition), floor in sorted(floors.items()):

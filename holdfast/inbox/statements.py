@@ -42,18 +42,24 @@ CAST(:append_us AS bigint), {now}
 """
 
 # The conflict alone would miss a mark that a concurrent prune deletes. One snapshot shows either the mark or
-# the horizon that replaced it.
+# the horizon that replaced it. At SERIALIZABLE, these reads would conflict with the inserts of unrelated
+# records, so a record that is too young to have lost its mark does without them.
 _BEGIN = f"""
 {_INSERT} SELECT {_NEW_MARK}
-WHERE NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK}) AND NOT EXISTS (SELECT 1 FROM {_COVERING})
+WHERE CASE WHEN :is_young AND {{is_serializable}} THEN 1 = 1 ELSE
+    NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK}) AND NOT EXISTS (SELECT 1 FROM {_COVERING})
+END
 {_UNLESS_THERE}
 """
 _MARK_ORIGIN = f"{_INSERT} VALUES ({_NEW_MARK}) {_UNLESS_THERE}"
 _REFUSING = f"SELECT max(off) FROM {_COVERING} AND NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK})"
 # The original's time of append is not known, so `append_us` is a lower bound. A negative result is a horizon.
-_OF_ORIGINAL = """SELECT max(part) FROM {table}
-WHERE consumer = :consumer AND topic = :topic AND append_us >= :append_us
-AND (part = :part AND off = :off OR part = -1 - CAST(:part AS integer) AND off >= :off)
+# With OR in place of UNION ALL, both databases would read all marks of the topic.
+_OF_ORIGINAL = f"""SELECT max(part) FROM (
+    SELECT part FROM {{table}}
+    WHERE consumer = :consumer AND topic = :topic AND part = :part AND off = :off AND append_us >= :append_us
+    UNION ALL SELECT part FROM {_COVERING}
+) AS known
 """
 
 _OLD = "consumer = :consumer AND topic = :topic AND part = :part AND off < :floor AND at <= {past}"
@@ -94,13 +100,14 @@ class Statements(NamedTuple):
 def for_postgres(table: str) -> Statements:
     create = _CREATE.format(table=table, time="timestamptz")
     now, past = "clock_timestamp()", "clock_timestamp() - make_interval(secs => :keep)"
-    steps = (text.format(table=table, now=now, past=past) for text in _STEPS)
+    level = "current_setting('transaction_isolation') = 'serializable'"
+    steps = (text.format(table=table, now=now, past=past, is_serializable=level) for text in _STEPS)
     return Statements(tables.in_postgres(table, create, _LOCK), *steps)
 
 
 def for_sqlite(table: str) -> Statements:
     now = "CAST(strftime('%s', 'now') AS INTEGER)"
-    steps = (text.format(table=table, now=now, past=f"{now} - :keep") for text in _STEPS)
+    steps = (text.format(table=table, now=now, past=f"{now} - :keep", is_serializable="0") for text in _STEPS)
     return Statements(_CREATE.format(table=table, time="integer"), *steps)
 
 

@@ -2,6 +2,7 @@
 
 import re
 import sqlite3
+import time
 from contextlib import ExitStack, closing
 
 import psycopg
@@ -159,3 +160,62 @@ def test_a_concurrent_prune_lets_no_record_through(server, level):
         assert handler.judge(0) == "skipped"
         first.commit()
         assert handler.judge(0) == ("refused" if level == IsolationLevel.READ_COMMITTED else "skipped")
+
+
+@pytest.mark.slow
+def test_unrelated_young_records_commit_at_serializable(server):
+    inbox, now_us = PostgresInbox("serializable"), time.time_ns() // 1_000
+    with ExitStack() as stack:
+        calls = []
+        for _ in range(3):
+            calls.append(Ledger(inbox, stack.enter_context(closing(psycopg.connect(server.dsn)))))
+            calls[-1].db.commit()
+        for first in range(0, 45, 3):  # After some calls, the driver prepares the statement.
+            for offset, call in enumerate(calls, first):
+                call.db.isolation_level = IsolationLevel.SERIALIZABLE
+                assert call.judge(offset, now_us) == "new"
+            for call in reversed(calls):
+                call.db.commit()
+        assert calls[0].judge(1, now_us) == "skipped"
+
+
+@pytest.mark.parametrize(
+    ("level", "age"), [(IsolationLevel.SERIALIZABLE, 86_400 - 590), (IsolationLevel.REPEATABLE_READ, 0)]
+)
+def test_only_a_young_record_at_serializable_does_without_the_horizon(server, caplog, level, age):
+    with closing(psycopg.connect(server.dsn)) as db:
+        db.isolation_level = level
+        pruner, handler = (Ledger(PostgresInbox("young", now=lambda: age), db) for _ in range(2))
+        assert handler.judge(0, 0) == "new"
+        assert [pruner.prune(1), pruner.prune(1)] == [1, 0]
+        assert caplog.text.count("pruned with keep=0, but was created with keep=86400") == 1
+        assert handler.judge(0, 0) == "refused"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ledger", ["sqlite3", "sqlalchemy-postgres"], indirect=True)
+def test_the_work_for_a_copy_does_not_grow_with_the_marks_of_the_old_topic(ledger):
+    ledger.sql(
+        "WITH RECURSIVE counted (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM counted WHERE n < 30000) "
+        "INSERT INTO marks SELECT 'ledger', 'payments', n - n / 3 * 3, n / 3, 5000000 + n, CURRENT_TIMESTAMP "
+        "FROM counted"
+    )
+    ledger.sql("ANALYZE marks")
+    steps = []
+    if is_sqlite := isinstance(ledger.db, sqlite3.Connection):
+        ledger.db.set_progress_handler(lambda: steps.append(1), 1)
+    else:
+        ledger.sql("SET plan_cache_mode = force_generic_plan")
+
+    def work():
+        pages = "SELECT pg_stat_get_xact_blocks_fetched(CAST('marks_pkey' AS regclass))"
+        return len(steps) if is_sqlite else ledger.sql(pages).scalar()
+
+    def cost(topic, route):
+        before = work()
+        for offset in range(20):
+            header = "holdfast-route", f"{route}/payments/0/{20_000 + offset}".encode()
+            assert ledger.judge(offset, topic=topic, headers=(header,)) == "new"
+        return work() - before
+
+    assert cost("payments.v2", "repartition.payments.5") < 5 * cost("other", "other")
