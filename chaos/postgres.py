@@ -1,4 +1,4 @@
-"""A real PostgreSQL of our own, to be killed and started again.
+"""A real PostgreSQL of our own, to be killed, started again, or replaced by its replica.
 
 The server is Debian's (``scripts/postgres.sh`` installs it) or whatever is on
 the path. It keeps its data in a temporary directory, listens on a Unix socket
@@ -59,6 +59,7 @@ class Postgres:
         self._host, self._port = ("127.0.0.1", free_ports(1)[0]) if tcp else ("", _PORT)
         self._keeper = Keeper()
         self._process: subprocess.Popen[bytes] | None = None
+        self._replica: Postgres | None = None
         # Short: the path of a Unix socket has about a hundred characters.
         self._home = Path(tempfile.mkdtemp(prefix="hf-pg-", dir="/tmp"))
         self._as: dict[str, Any] = {}
@@ -121,16 +122,61 @@ class Postgres:
             self._process.wait(30)
             self._keeper.keep([])
 
+    def start_replica(self) -> None:
+        """Start an asynchronous streaming replica, which ends with this server."""
+        self._replica = replica = Postgres()
+        replica._run("pg_basebackup", "-d", self.dsn, "-D", "data", "-R", "-N", "-c", "fast")
+        replica.start()
+
+    def cut_off_replica(self) -> None:
+        """Let the replica catch up and then stop its stream, so that it lacks all later commits."""
+        assert self._replica is not None
+        written = self._sql("SELECT pg_current_wal_flush_lsn()")
+        self._until(f"SELECT count(*) = 1 FROM pg_stat_replication WHERE flush_lsn >= '{written}'")
+        self._replica._sql("ALTER SYSTEM SET primary_conninfo = ''")
+        self._replica._sql("SELECT pg_reload_conf()")
+        self._until("SELECT count(*) = 0 FROM pg_stat_replication")
+
+    def fail_over(self) -> None:
+        """Stop this server at once, promote the replica, and let the replica take over this address."""
+        assert self._replica is not None
+        replica, self._replica = self._replica, None
+        try:
+            self._stop()
+            replica._sql("SELECT pg_promote()")
+            replica._stop(signal.SIGINT)
+            shutil.rmtree(self._home / "data")
+            (replica._home / "data").rename(self._home / "data")
+        finally:
+            replica.close()
+        self.start()
+
     def close(self) -> None:
         """Stop it at once and remove everything."""
+        if self._replica is not None:
+            self._replica.close()
+        self._stop()
+        self._keeper.close()
+        shutil.rmtree(self._home, ignore_errors=True)
+
+    def _stop(self, how: signal.Signals = signal.SIGQUIT) -> None:
         if self._process is not None and self._process.poll() is None:
-            self._process.send_signal(signal.SIGQUIT)
+            self._process.send_signal(how)
             try:
                 self._process.wait(10)
             except subprocess.TimeoutExpired:
                 self.kill()
-        self._keeper.close()
-        shutil.rmtree(self._home, ignore_errors=True)
+
+    def _sql(self, text: str) -> str:
+        command = [str(self._bin / "psql"), "-XAtq", "-d", self.dsn, "-c", text]
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+
+    def _until(self, query: str, timeout: float = 60.0) -> None:
+        deadline = time.monotonic() + timeout
+        while self._sql(query) != "t":
+            if time.monotonic() > deadline:
+                raise DeadlineExceededError(f"still false: {query}\n{self._log()}")
+            time.sleep(0.05)
 
     def _launch(self) -> None:
         with (self._home / "log").open("ab") as log:

@@ -22,7 +22,7 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.tasks import cancel
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, PermissionDeniedError
-from holdfast.outbox.rows import Backlog, Row, Rows
+from holdfast.outbox.rows import Backlog, Row, RowIdentity, Rows
 
 logger = logging.getLogger(__name__)
 
@@ -32,6 +32,8 @@ _T = TypeVar("_T")
 REST = 30.0
 #: Seconds between two reports of the rows that are late or set aside.
 REPORT_EVERY = 30.0
+#: A standby asks for the lock at least this often, so that it replaces a frozen relay within a minute.
+_STANDBY_POLL = 10.0
 #: Younger rows are not reported, so that a healthy outbox replaces no report of another with the same name.
 _REPORTED_AGE = 30.0
 #: Rows taken at once, at most.
@@ -97,8 +99,9 @@ class Relay:
     """Publishes the rows of an outbox in order, and deletes them when they are acknowledged.
 
     You can run several relays. With PostgreSQL, one publishes, and another takes over at once when it exits,
-    or 25 seconds after its machine fails. With SQLite, they repeat each other's work. Every topic needs
-    ``idempotency_ttl_ms``; a row that is published again within that time is not stored twice.
+    25 seconds after its machine fails, or 40 seconds after it freezes. With SQLite, they repeat each other's
+    work. Every topic needs ``idempotency_ttl_ms``; a row that is published again within that time is not
+    stored twice.
 
     If the brokers can never accept a record, for example because it is too large, the relay logs that and
     sets the row's column ``failed``. ``holdfast doctor`` shows such rows, and the outbox's ``resend`` sends
@@ -109,8 +112,8 @@ class Relay:
         bus: an open client, asynchronous or synchronous.
         outbox: the outbox to read.
         connect: returns a synchronous connection for the relay alone. It is called in a thread, and again
-            after a failure. With PostgreSQL, do not use transaction pooling, or the lock of a dead relay may
-            stay.
+            after a failure. With PostgreSQL, do not use transaction pooling, or the relay's lock and its idle
+            timeouts of 40 seconds stay on connections that other programs get.
         batch: the maximum number of rows to read at once.
         poll: the seconds between two reads of an empty outbox.
         strict_order: let the later rows of a key wait behind its row that is set aside. The relay then sends
@@ -145,12 +148,12 @@ class Relay:
         self._poll = poll
         self._strict_order = strict_order
         self._connection: Any = None
-        self._locked = False
+        self._locked = self._is_standby = False
         self._resting: dict[str, float] = {}
         self._publishing: dict[str, _Publishing] = {}
         #: Rows that are published, or never will be, and are not put away yet.
-        self._done: list[int] = []
-        self._failed: dict[int, str] = {}
+        self._done: list[RowIdentity] = []
+        self._failed: dict[RowIdentity, str] = {}
         self._reported: dict[str, Backlog] = {}
         self._report_at = 0.0
         self._reporting: asyncio.Task[None] | None = None
@@ -216,7 +219,7 @@ class Relay:
                 self._woken.clear()
                 try:
                     busy = await self._round()
-                    wait = 0.0 if busy else self._poll
+                    wait = 0.0 if busy else min(self._poll, _STANDBY_POLL if self._is_standby else REST)
                     if wait:
                         await self._pause(wait, *[each.task for each in self._publishing.values()])
                 except ClosedError:
@@ -243,6 +246,10 @@ class Relay:
         await self._collect()
         if not self._locked:
             self._locked = await self._do(self._outbox.lock, self._connection)
+            if self._is_standby == self._locked:
+                self._is_standby = not self._locked
+                news = "this relay takes over" if self._locked else "another relay publishes; standing by"
+                logger.info("outbox %s: %s", self._outbox.table, news)
             if not self._locked:
                 return False
         now = self._clock.time()
@@ -340,8 +347,8 @@ class Relay:
             done, failed = list(self._done), dict(self._failed)  # Slow topics add to them meanwhile.
             await self._do(self._outbox.finish, self._connection, done, failed)
             del self._done[: len(done)]
-            for number in failed:
-                del self._failed[number]
+            for row in failed:
+                del self._failed[row]
             # Counting reads the whole table, so only the first failure is reported at once.
             if failed and not any(each.set_aside for each in self._reported.values()):
                 self._report_at = 0.0
@@ -370,10 +377,10 @@ class Relay:
             stop: HoldfastError | None = None
             for row, result in zip(some, await asyncio.gather(*futures, return_exceptions=True), strict=True):
                 if isinstance(result, Ack):
-                    self._done.append(row.id)
+                    self._done.append(row.identity)
                     self.published += 1
                 elif isinstance(result, InvalidArgumentError) and not result.retriable:
-                    self._failed[row.id] = describe(result)
+                    self._failed[row.identity] = describe(result)
                     logger.error("outbox %s: row %d is set aside: %s", self._outbox.table, row.id, result)
                     if self._strict_order and row.key:
                         blocked.add(row.key)

@@ -4,14 +4,17 @@ Rows of a topic are published in the order of their numbers. A number is drawn w
 is committed: of two transactions at the same time, the one with the lower number may be committed, and
 published, later. Whoever needs the order of a key holds a lock on what the key stands for before putting, as
 for the change itself.
+
+A number alone does not identify a row: after a failover or a restore, the database gives the numbers of lost
+rows to new ones.
 """
 
 from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Collection, Iterable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -57,10 +60,13 @@ END IF
 
 # By default PostgreSQL notices after two hours that a machine is gone, and the lock of its relay stays for as
 # long. Unix sockets need none of it and ignore it; tcp_user_timeout is younger than the others.
+# The kernel of a frozen relay still answers keepalives, so only the idle timeouts end its session. They are
+# longer than the longest pause of a healthy relay.
 _NOTICE = """
-SELECT count(set_config(name, value, false)) FROM pg_settings JOIN (VALUES
+SELECT count(set_config(name, {value}, false)) FROM pg_settings JOIN (VALUES
     ('tcp_keepalives_idle', '10'), ('tcp_keepalives_interval', '5'), ('tcp_keepalives_count', '3'),
-    ('tcp_user_timeout', '25000')
+    ('tcp_user_timeout', '25000'),
+    ('idle_session_timeout', '40000'), ('idle_in_transaction_session_timeout', '40000')
 ) AS wanted (name, value) USING (name)
 """
 
@@ -105,21 +111,37 @@ class Dialect(NamedTuple):
     lock: str | None = None
     #: Releases that lock.
     unlock: str | None = None
+    #: Gives a row's token in small hexadecimal digits.
+    hex_token: str = "lower(hex(token))"
 
 
 def dialect_for_postgres(table: str) -> Dialect:
     create = _CREATE.format(table=table, id="bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY", bytes="bytea")
+    notice, reset = _NOTICE.format(value="value"), _NOTICE.format(value="reset_val")
     return Dialect(
         tables.in_postgres(table, f"{create}; {_INDEX.format(table=table)}", _LOCK),
         # By the table itself: one of this name may be in each of several schemas.
-        f"SELECT pg_try_advisory_lock({_LOCK}, CAST(CAST('{table}' AS regclass) AS integer)), ({_NOTICE})",
-        "SELECT pg_advisory_unlock_all()",
+        f"SELECT pg_try_advisory_lock({_LOCK}, CAST(CAST('{table}' AS regclass) AS integer)), ({notice})",
+        f"SELECT pg_advisory_unlock_all(), ({reset})",
+        "encode(token, 'hex')",
     )
 
 
 def dialect_for_sqlite(table: str) -> Dialect:
     # AUTOINCREMENT: a number is never given out again, so that the order of numbers stays that of rows.
     return Dialect(_CREATE.format(table=table, id="integer PRIMARY KEY AUTOINCREMENT", bytes="blob"))
+
+
+class RowIdentity(NamedTuple):
+    """Identifies a row. Two rows with the same topic and token are one record to the brokers."""
+
+    id: int
+    topic: str
+    token: bytes
+
+
+#: Earlier releases named a row to ``finish`` by its number alone.
+_Named = TypeVar("_Named", RowIdentity, int)
 
 
 class Row(NamedTuple):
@@ -132,6 +154,11 @@ class Row(NamedTuple):
     value: bytes
     headers: tuple[tuple[str, bytes], ...]
     created_us: int
+
+    @property
+    def identity(self) -> RowIdentity:
+        """Return what tells this row from a later one with the same number."""
+        return RowIdentity(self.id, self.topic, self.token)
 
 
 class Backlog(NamedTuple):
@@ -249,15 +276,30 @@ class Rows:
                 return [number for (number,) in found]
             span *= 8
 
-    def finish(self, connection: Any, done: Iterable[int], failed: Mapping[int, str]) -> None:
+    def finish(self, connection: Any, done: Iterable[_Named], failed: Mapping[_Named, str]) -> None:
         """Delete the published rows, and mark the rows that can never be published as failed."""
-        numbers = ", ".join(map(str, sorted(done)))
-        if numbers:
-            self._change(connection, f"DELETE FROM {self.table} WHERE id IN ({numbers})", {})
-        for number, text in failed.items():
-            change = f"UPDATE {self.table} SET failed = :failed WHERE id = :id"
-            self._change(connection, change, {"id": number, "failed": text})
+        for condition, values in self._conditions(connection, done):
+            self._change(connection, f"DELETE FROM {self.table} WHERE {condition}", values)
+        for row, text in failed.items():
+            for condition, values in self._conditions(connection, [row]):
+                change = f"UPDATE {self.table} SET failed = :failed WHERE {condition}"
+                self._change(connection, change, values | {"failed": text})
         connection.commit()
+
+    def _conditions(self, connection: Any, rows: Iterable[_Named]) -> Iterator[tuple[str, dict[str, str]]]:
+        """Yield conditions that together select these rows, each with its parameters."""
+        topics: dict[str, list[RowIdentity]] = {}
+        for row in rows:
+            if isinstance(row, int):
+                yield f"id = {row}", {}
+            else:
+                topics.setdefault(row.topic, []).append(row)
+        # Literals keep a large batch below the drivers' limits on parameters.
+        pair = f"id || ' ' || {self._dialect(connection).hex_token}"
+        for topic, its in topics.items():
+            numbers = ", ".join(str(row.id) for row in its)
+            pairs = ", ".join(f"'{row.id} {row.token.hex()}'" for row in its)
+            yield f"id IN ({numbers}) AND topic = :topic AND {pair} IN ({pairs})", {"topic": topic}
 
     def count_failed(self, connection: Any) -> dict[str, int]:
         """Return the number of rows that are set aside, for the first 100 topics that have any."""
@@ -275,7 +317,7 @@ class Rows:
         }
 
     def close(self, connection: Any) -> None:
-        """Release the lock and close the connection. A pooled connection would otherwise keep the lock."""
+        """Release the lock, reset the timeouts and close the connection, which a pool may use again."""
         try:
             text = self._dialect(connection).unlock
             if text is not None:

@@ -261,6 +261,27 @@ async def test_what_is_stored_is_not_published_again_when_it_could_not_be_delete
     assert bus.calls == 10, "a topic's window may have been over by then"
 
 
+@pytest.mark.parametrize("new", [("orders", "other token"), ("other topic", "token")])
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_new_row_with_the_number_of_a_finished_one_stays(database, new, is_refused):
+    put(database, ("orders", b"lost"), idempotency_key="token")
+    with closing(database.connect()) as connection:
+        (lost,) = database.outbox.take(connection, 1, [])
+        with closing(sqlite3.connect(database.path)) as restored:
+            restored.executescript("DELETE FROM holdfast_outbox; DELETE FROM sqlite_sequence")
+        put(database, (new[0], b"new"), idempotency_key=new[1])
+        done, failed = ([], {lost.identity: "refused"}) if is_refused else ([lost.identity], {})
+        database.outbox.finish(connection, done, failed)
+    assert left(database) == [(lost.id, None)]
+
+
+def test_finish_still_takes_the_plain_numbers_of_earlier_releases(database):
+    put(database, *[("orders", b"v")] * 3)
+    with closing(database.connect()) as connection:
+        database.outbox.finish(connection, [1], {2: "refused"})
+    assert left(database) == [(2, "refused"), (3, None)]
+
+
 async def test_two_relays_store_nothing_twice_and_keep_the_order(database: Any) -> None:
     put(database, *[("orders", b"%d" % n) for n in range(200)])
     bus = Bus()

@@ -1,0 +1,107 @@
+"""The relay when PostgreSQL fails over to a replica that lags, and when another relay is frozen."""
+
+import asyncio
+import logging
+import threading
+from contextlib import closing
+
+import psycopg
+import pytest
+import sqlalchemy
+
+from holdfast.chaos import postgres
+from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox
+from holdfast.outbox import relay as relay_module
+from holdfast.outbox import rows as rows_module
+from holdfast.testing import embedded
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
+TIMEOUTS = "SELECT setting FROM pg_settings WHERE name LIKE 'idle%session_timeout'"
+
+
+@pytest.fixture(scope="module")
+def server():
+    if postgres.find() is None:
+        pytest.skip(f"outbox in PostgreSQL: {postgres.MISSING}")
+    with postgres.Postgres() as running:
+        with psycopg.connect(running.dsn) as db:
+            PostgresOutbox().create(db)
+        yield running
+
+
+@pytest.fixture
+async def bus():
+    async with embedded() as client:
+        await client.create_topic("orders", partitions=1, idempotency_ttl_ms="1h")
+        yield client
+
+
+def put(server, values):
+    with psycopg.connect(server.dsn) as db:
+        for value in values:
+            PostgresOutbox().put(db, "orders", value)
+
+
+def left(server):
+    with psycopg.connect(server.dsn) as db:
+        return db.execute("SELECT id, failed FROM holdfast_outbox").fetchall()
+
+
+async def test_new_rows_with_the_numbers_of_lost_rows_are_published(server, bus):
+    await bus.set_schema("orders", int)
+    old, new = [b"%d" % n for n in range(60)], [b"%d" % n for n in range(100, 170)]
+    is_promoted = threading.Event()
+
+    class Interrupted(PostgresOutbox):
+        def finish(self, connection, done, failed):
+            if not is_promoted.is_set():
+                server.fail_over()
+                put(server, new)
+                assert {row.id for row in (done[-1], *failed)} <= dict(left(server)).keys()
+                is_promoted.set()
+            super().finish(connection, done, failed)
+
+    server.start_replica()
+    server.cut_off_replica()
+    put(server, [*old, b"refused by the schema"])
+    relay = Relay(bus, Interrupted(), lambda: psycopg.connect(server.dsn), poll=0.01)
+    running = asyncio.create_task(relay.run())
+    await eventually(is_promoted.is_set)
+    await eventually(lambda: all(failed for _, failed in left(server)))
+    relay.stop()
+    await running
+    assert [record.value async for record in bus.replay("orders")] == old + new
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+async def test_a_standby_replaces_a_frozen_relay(server, bus, monkeypatch, caplog, in_transaction):
+    caplog.set_level(logging.INFO, "holdfast.outbox")
+    outbox = PostgresOutbox()
+    monkeypatch.setattr(relay_module, "_STANDBY_POLL", 0.05)
+    monkeypatch.setattr(rows_module, "_NOTICE", rows_module._NOTICE.replace("'40000'", "'1000'"))
+    put(server, [b"1"])
+    standby = Relay(bus, outbox, lambda: psycopg.connect(server.dsn), poll=30)
+    with closing(psycopg.connect(server.dsn)) as frozen:
+        assert outbox.lock(frozen)
+        running = asyncio.create_task(standby.run())
+        await eventually(lambda: "standing by" in caplog.text)
+        assert PostgresOutbox().lock(frozen)  # This call shortens the timeouts.
+        if in_transaction:
+            frozen.execute("SELECT 1")
+        await eventually(lambda: standby.published, timeout=25)
+    standby.stop()
+    await running
+    assert "this relay takes over" in caplog.text
+
+
+def test_the_timeouts_outlast_a_healthy_pause_and_do_not_stay_in_a_pool(server):
+    outbox, engine = SqlAlchemyOutbox(), sqlalchemy.create_engine(server.url, pool_size=1)
+    connection = engine.connect()
+    assert outbox.lock(connection)
+    seconds = [int(each) / 1000 for each in connection.scalars(sqlalchemy.text(TIMEOUTS))]
+    assert [relay_module.REST < each < 60 - relay_module._STANDBY_POLL for each in seconds] == [True, True]
+    outbox.close(connection)
+    with engine.connect() as reused:
+        assert reused.scalars(sqlalchemy.text(TIMEOUTS)).all() == ["0", "0"]
+    engine.dispose()
