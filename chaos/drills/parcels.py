@@ -37,6 +37,12 @@ _OLD, _NEW, _GROUP = "parcels", "parcels.v2", "tracking"
 _PARCELS, _WRITERS = 20, 3
 _WORKERS = ("worker-1", "worker-2")
 _REFUSED_PARCEL, _REFUSED_STATUS = "P0", "damaged"
+#: A promoted replica skips up to 32 numbers of a sequence, so it must lag by more rows to repeat a number.
+_SEQUENCE_GAP = 40
+_STALL_DELETES = """
+CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END';
+CREATE TRIGGER stall BEFORE DELETE ON holdfast_outbox EXECUTE FUNCTION stall()
+"""
 
 
 class Parcels(Drill):
@@ -47,7 +53,7 @@ class Parcels(Drill):
     """
 
     name = "parcels"
-    summary = "the example with outbox and inbox, under kills, with a refused row, a seek and new partitions"
+    summary = "the example with outbox and inbox, under kills, a failover, a refused row and new partitions"
     needs = frozenset({"kill"})
     plan = LoadPlan(singles=1, single_rate=20.0, bursts=0, impatient=0, members=1, replayers=0)
     limit_seconds = None
@@ -71,6 +77,7 @@ class Parcels(Drill):
             await _refuse_a_row(scene, bus, service)
             await operator.run(f"group seek {_GROUP} --to earliest --yes")
             await service.kill_each()
+            lost = await _fail_over(scene, operator, service, self._postgres)
             await _repartition(scene, operator, service)
 
             async def lag() -> int:
@@ -79,12 +86,15 @@ class Parcels(Drill):
             await service.stop_api()
             await until_none_left("the group's lag", lag)
             first, second = await service.table("parcels"), await service.table("tracking")
+        # The relay has published events whose transactions the failover has lost, and nothing recalls them.
+        second = {key: [each for each in statuses if each not in lost] for key, statuses in second.items()}
         different = sorted(key for key in first.keys() | second.keys() if first.get(key) != second.get(key))
         for key in different[:3]:
             scene.require(False, "tables-are-equal", f"{key}: {first.get(key)} became {second.get(key)}")
-        stored = sum(map(len, first.values()))
-        scene.require(stored == service.accepted, "accepted-is-stored", f"{stored} of {service.accepted}")
+        stored, kept = sum(map(len, first.values())), service.accepted - len(lost)
+        scene.require(stored == kept, "accepted-is-stored", f"{stored} of {kept}")
         scene.facts |= {
+            "rolled_back": len(lost),
             "events": stored,
             "keys": len(first),
             "different": len(different),
@@ -118,11 +128,36 @@ async def _refuse_a_row(scene: Scene, bus: holdfast.Client, service: _Service) -
     await until_none_left("the outbox's reports", reported)
 
 
+async def _fail_over(
+    scene: Scene, operator: Operator, service: _Service, database: postgres.Postgres
+) -> set[str]:
+    """Promote a replica that lags, follow the guide, and return the statuses that the database has lost."""
+    await asyncio.to_thread(database.start_replica)
+    await service.stop_writers()
+    await asyncio.to_thread(database.cut_off_replica)
+    lost = await service.add_many(_SEQUENCE_GAP)
+    await service.until_none("SELECT count(*) FROM holdfast_outbox")
+    # The relay must remember published rows whose numbers the new primary gives to other rows.
+    await service.execute(_STALL_DELETES)
+    lost |= await service.add_many(1)
+    await service.until_none("SELECT 1 - count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
+    service.relay.freeze("relay")
+    await service.kill_workers()
+    with scene.fault("failover", "postgres", "to a replica that lags", recovers=False):
+        await asyncio.to_thread(database.fail_over)
+    await service.connect()
+    await service.add_many(len(lost))
+    service.relay.thaw("relay")
+    await operator.run(f"group seek {_GROUP} --to earliest --yes")
+    await service.start_workers(_OLD)
+    service.start_writers()
+    await service.until_events_arrive()
+    return lost
+
+
 async def _repartition(scene: Scene, operator: Operator, service: _Service) -> None:
     await operator.run(f"repartition start {_OLD} {_NEW} --partitions 7")
-    for name in _WORKERS:
-        await service.workers.kill(name)
-        service.kills += 1
+    await service.kill_workers()
     # Now the group has handled records that it has not settled, as after a crash. Only the inbox knows that.
     await operator.run(f"group seek {_GROUP} --topic {_OLD} --partition 0 --to earliest --yes")
     await asyncio.gather(operator.run(f"repartition move {_OLD} {_GROUP}"), kill_leader(scene))
@@ -140,22 +175,32 @@ async def _repartition(scene: Scene, operator: Operator, service: _Service) -> N
 class _Service:
     """Runs the example's programs, and the callers of its API."""
 
+    _db: psycopg.AsyncConnection[Any]
+
     def __init__(
-        self, scene: Scene, url: str, db: psycopg.AsyncConnection[Any], web: httpx.AsyncClient, socket: str
+        self, scene: Scene, database: postgres.Postgres, web: httpx.AsyncClient, socket: str
     ) -> None:
         self.accepted = self.kills = 0
-        self._scene, self._db, self._web, self._socket = scene, db, web, socket
+        self._scene, self._dsn, self._web, self._socket = scene, database.dsn, web, socket
+        self._connections = AsyncExitStack()
         self._rounds = int(os.environ.get("DRILL_ROUNDS", "3"))
         self._numbers = itertools.count()
         self._writers: list[asyncio.Task[None]] = []
         self._is_open = False
-        variables = cluster_environment(scene) | {"DATABASE_URL": url, "PYTHONPATH": str(_EXAMPLES)}
+        variables = cluster_environment(scene) | {"DATABASE_URL": database.url, "PYTHONPATH": str(_EXAMPLES)}
         self.alembic = Programs(scene, "alembic", ["-c", str(_EXAMPLES / "parcels/alembic.ini")], variables)
         self.api = Programs(scene, "uvicorn", ["parcels.api:app", "--no-access-log"], variables)
         self.relay = Programs(scene, "parcels.relay", [], variables)
         self.workers = Programs(scene, "holdfast.cli", ["run", "parcels.worker:create_bus"], variables)
 
+    async def connect(self) -> None:
+        import psycopg  # noqa: PLC0415
+
+        self._db = await psycopg.AsyncConnection.connect(self._dsn, autocommit=True)
+        self._connections.push_async_callback(self._db.close)
+
     async def start(self) -> None:
+        await self.connect()
         migration = await self.alembic.run("alembic", "upgrade", "head")
         await migration.communicate()
         if migration.returncode:
@@ -169,6 +214,11 @@ class _Service:
         for name in _WORKERS:
             await self.workers.start(name)
 
+    async def kill_workers(self) -> None:
+        for name in _WORKERS:
+            await self.workers.kill(name)
+            self.kills += 1
+
     async def start_api(self, topic: str) -> None:
         async def is_absent() -> int:
             return int(not await asyncio.to_thread(os.path.exists, self._socket))
@@ -176,13 +226,19 @@ class _Service:
         self.api.environment["PARCELS_TOPIC"] = topic
         await self.api.start("api", "--uds", self._socket)
         await until_none_left("the start of the API", is_absent)
+        self.start_writers()
+
+    def start_writers(self) -> None:
         self._is_open = True
         self._writers = [asyncio.create_task(self._write(random.Random(n))) for n in range(_WRITERS)]
 
-    async def stop_api(self) -> None:
-        """Stop the only publisher, and wait until its outbox is empty."""
+    async def stop_writers(self) -> None:
         self._is_open = False
         await asyncio.gather(*self._writers)
+
+    async def stop_api(self) -> None:
+        """Stop the only publisher, and wait until its outbox is empty."""
+        await self.stop_writers()
         await self.api.stop("api")
         await asyncio.to_thread(Path(self._socket).unlink, missing_ok=True)
         await self.until_none("SELECT count(*) FROM holdfast_outbox")
@@ -195,15 +251,22 @@ class _Service:
             )
         self.accepted += 1
 
+    async def add_many(self, count: int) -> set[str]:
+        """Add new statuses to the parcels in turn, and return them."""
+        statuses = [f"s{next(self._numbers)}" for _ in range(count)]
+        for number, status in enumerate(statuses):
+            await self.add(f"P{number % _PARCELS}", status)
+        return set(statuses)
+
     async def kill_each(self) -> None:
         """Kill a worker, the relay and the leader, while events are on their way."""
         for number in range(self._rounds):
-            await self._until_events_arrive()
+            await self.until_events_arrive()
             for programs, name in ((self.workers, _WORKERS[number % 2]), (self.relay, "relay")):
                 with self._scene.fault("kill", name, "kill -9", recovers=False):
                     await programs.kill(name)
                     await programs.start(name)
-            await self._until_events_arrive()
+            await self.until_events_arrive()
             await kill_leader(self._scene)
             self.kills += 3
 
@@ -212,6 +275,9 @@ class _Service:
 
         async with self._db.transaction():
             await PostgresOutbox().resend(self._db)
+
+    async def execute(self, text: str) -> None:
+        await self._db.execute(text)
 
     async def table(self, name: str) -> dict[str, list[str]]:
         return dict(await (await self._db.execute(f"SELECT id, statuses FROM {name}")).fetchall())
@@ -223,11 +289,12 @@ class _Service:
         for writer in self._writers:
             writer.cancel()
         await asyncio.gather(*self._writers, return_exceptions=True)
+        await self._connections.aclose()
         for programs in (self.alembic, self.api, self.relay, self.workers):
             self._scene.require(not programs.died, "programs-keep-running", f"{programs.died}")
             await programs.end()
 
-    async def _until_events_arrive(self) -> None:
+    async def until_events_arrive(self) -> None:
         """Wait until the workers have marked further records, which they also do for skipped copies."""
         marks = "SELECT count(*) FROM holdfast_inbox"
         wanted = await self._number(marks) + _PARCELS
@@ -246,7 +313,6 @@ class _Service:
 async def _service(scene: Scene, database: postgres.Postgres) -> AsyncIterator[_Service]:
     # The catalogue imports every drill, also where these libraries are missing.
     import httpx  # noqa: PLC0415
-    import psycopg  # noqa: PLC0415
 
     async with AsyncExitStack() as stack:
         # The path of a socket must be short.
@@ -254,9 +320,6 @@ async def _service(scene: Scene, database: postgres.Postgres) -> AsyncIterator[_
         transport = httpx.AsyncHTTPTransport(uds=socket, retries=3)
         web = httpx.AsyncClient(transport=transport, base_url="http://api", timeout=STALL_SECONDS)
         await stack.enter_async_context(web)
-        db = await stack.enter_async_context(
-            await psycopg.AsyncConnection.connect(database.dsn, autocommit=True)
-        )
-        service = _Service(scene, database.url, db, web, socket)
+        service = _Service(scene, database, web, socket)
         stack.push_async_callback(service.end)
         yield service

@@ -18,7 +18,9 @@ def test_the_tables_of_the_example_end_equal(tmp_path, capsys, monkeypatch):
         pytest.skip(postgres.MISSING)
     monkeypatch.setenv("DRILL_ROUNDS", "1")
     assert main(["parcels", "--report-dir", str(tmp_path)]) == 0
-    assert re.search(r" events=[1-9]\d+ keys=\d+ different=0 kills=11$", capsys.readouterr().out)
+    assert re.search(
+        r" rolled_back=41 events=[1-9]\d+ keys=\d+ different=0 kills=13$", capsys.readouterr().out
+    )
 
 
 @pytest.mark.release

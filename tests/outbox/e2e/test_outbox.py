@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import sqlite3
 import subprocess
 import sys
@@ -20,7 +21,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import holdfast
 from holdfast.chaos import postgres
-from holdfast.inbox import SqlAlchemyInbox
+from holdfast.inbox import PostgresInbox, SqlAlchemyInbox
 from holdfast.operations.checkup import check_up
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox, SqliteOutbox
 from tests.support.brokers import single
@@ -195,6 +196,34 @@ def test_who_may_make_no_tables_uses_the_one_that_is_there(clean: postgres.Postg
         PostgresOutbox().create(connection)
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             PostgresOutbox(table="another").create(connection)
+
+
+def test_the_privileges_in_the_guide_are_enough(clean):
+    guide = (Path(__file__).parents[3] / "docs/build/exactly-once.md").read_text()
+    outbox, inbox = PostgresOutbox(), PostgresInbox("ledger")
+    record = holdfast.Record("orders", 0, 0, None, b"", 0, 0)
+
+    def relay(db):
+        assert outbox.lock(db)
+        done, refused = outbox.take(db, 2, [], strict_order=True)
+        outbox.finish(db, [done.identity], {refused.identity: "refused"})
+        return outbox.backlog(db)["orders"].set_aside, outbox.resend(db)
+
+    steps = [
+        (lambda db: [outbox.put(db, "orders", b"v") for _ in range(2)], [None, None]),
+        (relay, (1, 1)),
+        (lambda db: [inbox.begin(db, record) for _ in range(2)], [True, False]),
+        (lambda db: inbox.prune(db, {("orders", 0): 1}, keep=0), 1),
+    ]
+    rows = re.findall(r"\| (outbox|inbox) \| `(.+)` \|", guide)
+    with psycopg.connect(clean.dsn) as db:
+        inbox.create(db)
+        for number, ((table, privileges), (step, result)) in enumerate(zip(rows, steps, strict=True)):
+            db.execute(f"CREATE ROLE r{number}; GRANT {privileges} ON holdfast_{table} TO r{number}")
+            db.execute(f"SET ROLE r{number}")
+            assert step(db) == result
+            db.execute("RESET ROLE")
+        db.execute("DROP TABLE holdfast_inbox")
 
 
 def test_a_backlog_is_not_read_whole_for_each_batch(clean: postgres.Postgres) -> None:
