@@ -91,6 +91,20 @@ def test_the_leader_and_a_worker_die_just_after_its_ack(scene, options):
 
 
 @pytest.mark.parametrize("ordering", ["key", "partition"])
+def test_the_leader_dies_with_an_unstored_ack_while_the_worker_runs_the_next_record(scene, ordering):
+    scene.start_worker("a", seconds=0.1, ordering=ordering, prefetch=1, concurrency=1)
+    scene.publish()
+    scene.wait_for_call("a", 2)
+    leader = scene.sim.leader().node_id
+    for follower in scene.sim.followers():
+        scene.sim.network.cut(leader, follower.node_id)
+    scene.wait_for_call("a", 3)
+    assert scene.sim.leader().node_id == leader
+    scene.sim.crash(leader)
+    scene.assert_order()
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition"])
 def test_a_worker_returns_with_acks_that_another_worker_has_overtaken(scene, ordering):
     scene.start_worker("a", ordering=ordering, prefetch=100, concurrency=1)
     scene.publish()

@@ -53,6 +53,7 @@ class Client:
         self.session = ""
         self.back_at = 0.0
         self.open: dict[int, Handed] = {}
+        self.unconfirmed: list[int] = []
 
 
 class NaiveGroup:
@@ -108,6 +109,9 @@ class NaiveGroup:
         for told in self.pending:
             if told.outcome == "ack":
                 self.settled.discard(told.offset)
+                if (client := self.clients[told.client]).session == told.session:
+                    client.unconfirmed.append(told.offset)
+                    self.leases[told.offset] = (client.name, FOREVER)
         self.pending.clear()
         for client in self.clients.values():
             if client.session:
@@ -122,11 +126,11 @@ class NaiveGroup:
         }
 
     def join(self, client: Client) -> None:
-        """What it still works on stays with it, if it is back in time."""
+        """Let a client that is back in time keep its records, and repeat its unconfirmed acks."""
         if client.session or self.now < client.back_at:
             return
         started, at = self.tick(0.001, 0.01), self.tick(0.001, 0.01)
-        held = sorted(client.open)
+        held = sorted([*client.open, *client.unconfirmed])
         client.number += 1
         client.session = f"{client.name}{client.number}"
         self.history.add(
@@ -142,10 +146,13 @@ class NaiveGroup:
         )
         for offset in held:
             who, until = self.leases.get(offset, ("", 0.0))
-            if who == client.name and at < until:
+            if who != client.name or at >= until:
+                client.open.pop(offset, None)  # lost: its outcome is dropped
+            elif offset in client.open:
                 self.leases[offset] = (client.name, FOREVER)
             else:
-                del client.open[offset]  # lost: its outcome is dropped
+                self._tell(client, offset, "ack")
+        client.unconfirmed.clear()
 
     def lose(self, client: Client) -> None:
         """The client dies: what its handlers had is charged, when it has not come back."""
@@ -236,7 +243,9 @@ class NaiveGroup:
                 return
             self.index += 1
             self.owner, self.fence = client.name, self.index
-        free = self.free()
+        # A queue stays with its holder until the ack that has freed it is durable.
+        reserved = {self.queue(told.offset) for told in self.pending if told.session != client.session}
+        free = [offset for offset in self.free() if self.queue(offset) not in reserved]
         if free:
             due = [offset for offset in free if offset in self.retries]
             first = self.random.choice(due or free)
@@ -265,6 +274,11 @@ class NaiveGroup:
         if outcome == "ack" and self.semantics == "exactly_once":
             self.transact(client, offset)
             return
+        self._tell(client, offset, outcome)
+        if outcome != "ack" or self.random.random() < 0.8:
+            self.commit()
+
+    def _tell(self, client: Client, offset: int, outcome: Verdict) -> None:
         delay = self.random.choice([None, 700]) if outcome in ("nack", "park") else None
         told = Told(
             client.name, "g", client.session, "t", 0, offset, outcome, self.tick(0.001, 0.01), delay_ms=delay,
@@ -276,8 +290,6 @@ class NaiveGroup:
         if outcome == "ack":
             self.settled.add(offset)
         self.pending.append(told)
-        if outcome != "ack" or self.random.random() < 0.8:
-            self.commit()
 
     def transact(self, client: Client, offset: int) -> None:
         began = self.tick(0.001, 0.01)

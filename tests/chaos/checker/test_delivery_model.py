@@ -52,6 +52,14 @@ def test_a_naive_group_keeps_every_promise(kind: tuple[str, str]) -> None:
     judge()
 
 
+def test_a_member_of_the_naive_group_repeats_an_ack_that_a_new_leader_lacks() -> None:
+    """The leader changes after the ack of offset 2, while the member is working on offset 3."""
+    history = run(86029186, 156, ("partition", "at_least_once"))
+    acks = [event for event in history.events if isinstance(event, Told) and event.offset == 2]
+    assert [(ack.session, ack.confirmed is not None) for ack in acks] == [("a1", False), ("a2", True)]
+    assert check(history) == []
+
+
 def kept(events: list[Event], kind: type[Event]) -> list[int]:
     """Where in the history the events of a kind are."""
     return [place for place, event in enumerate(events) if isinstance(event, kind)]
