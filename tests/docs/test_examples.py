@@ -24,11 +24,6 @@ EXPECTED = {
     "embedded.py": "0 hello from inside",
 }
 
-#: These examples publish before their workers start.
-WARNINGS = dict.fromkeys(
-    ("handlers.py", "request_reply.py"),
-    r"group \w+ did not exist; this worker created it, with \d old records? to handle\n",
-)
 #: Run by ``test_servers.py``.
 SERVED = {"celery_tasks.py", "django_app.py", "fastapi_app.py", "gunicorn_app.py", "test_fastapi_app.py"}
 #: Run by ``test_kafka_bridge.py`` and ``test_cluster_bridge.py``.
@@ -53,7 +48,7 @@ def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     assert EXPECTED[name] in done.stdout
-    assert re.fullmatch(WARNINGS.get(name, ""), done.stderr), done.stderr
+    assert done.stderr == ""
 
 
 @pytest.mark.slow

@@ -75,6 +75,7 @@ async def test_a_worker_creates_its_group_once_and_logs_the_old_records(client, 
     caplog.set_level(logging.INFO)
     seen = []
     await fill(client, TOPICS)
+    await test.advance(610)
     for topic in TOPICS:
         client.include(handler(topic, seen, start=start))
     await test.settle()
@@ -83,6 +84,17 @@ async def test_a_worker_creates_its_group_once_and_logs_the_old_records(client, 
     (created,) = [each for each in caplog.records if "created it" in each.message]
     assert f"with {old} old records" in created.message
     assert [each for each in caplog.records if each.levelno >= logging.WARNING] == [created][:old]
+
+
+@pytest.mark.parametrize(("records", "level"), [(99, "INFO"), (100, "WARNING")])
+async def test_a_few_recent_records_are_no_backlog_of_a_new_group(client, test, caplog, records, level):
+    caplog.set_level(logging.INFO)
+    await client.create_topic("a")
+    await client.publish_many("a", ["new"] * records)
+    await test.advance(590)
+    client.include(handler("a", []))
+    await test.settle()
+    assert [each.levelname for each in caplog.records if "created it" in each.message] == [level]
 
 
 async def test_a_worker_adds_all_topics_in_one_change_and_the_first_option_wins(client, test, caplog):
@@ -122,6 +134,7 @@ async def test_a_worker_without_the_grant_to_manage_creates_its_group_by_joining
     async def deny():
         raise PermissionDeniedError("app may not manage group g")
 
+    caplog.set_level(logging.INFO)
     before_put.append(deny)
     seen = []
     await fill(client, "a")
@@ -151,6 +164,7 @@ def test_a_worker_without_the_grant_to_manage_creates_its_group_for_all_its_hand
         bus.stop()
         await running
 
+    caplog.set_level(logging.INFO)
     play(story)
     assert caplog.text.count("created it, with 2 old records ") == 1
 

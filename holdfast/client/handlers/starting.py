@@ -58,6 +58,10 @@ logger = logging.getLogger(__name__)
 
 #: A dead letter holds its record and the errors, so its topic must take this many bytes more.
 _DEAD_LETTER_ROOM = 16 << 10
+#: Publishers often start just before the first worker, so only this many records, or a record of this age,
+#: count as the backlog of a new group.
+_BACKLOG_RECORDS = 100
+_BACKLOG_SECONDS = 600.0
 
 
 @dataclass(slots=True)
@@ -207,8 +211,11 @@ class Starter:
         old, level = "an unknown number of old records", logging.WARNING
         if self.lag is not None:
             with suppress(HoldfastError):
-                count = sum(each.records for each in await self.lag(group, linearizable=True))
-                old, level = counted(count, "old record"), logging.WARNING if count else logging.INFO
+                lags = await self.lag(group, linearizable=True)
+                count = sum(each.records for each in lags)
+                old = counted(count, "old record")
+                if count < _BACKLOG_RECORDS and all(each.seconds < _BACKLOG_SECONDS for each in lags):
+                    level = logging.INFO
         logger.log(level, "group %s did not exist; this worker created it, with %s to handle", group, old)
 
     async def _warn_of_routes(self, has: bus_pb2.GroupDefinition, event_log: EventLog) -> None:
