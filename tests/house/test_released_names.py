@@ -2,16 +2,20 @@
 
 import base64
 import importlib
+import json
 import logging
 import pickle
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 import holdfast
 from holdfast.chaos import released
+
+from .public_api import parameters
 
 LOGGERS = {
     "holdfast.backup.catalog": "holdfast.backup_format.catalog",
@@ -51,45 +55,71 @@ def test_a_pickle_of_a_released_client_loads():
     ]
 
 
-PUBLIC_NAMES = """
-import importlib, pathlib
-import holdfast
-if pathlib.Path(holdfast.__file__).with_name("headers.py").exists():
-    constants = filter(str.isupper, dir(importlib.import_module("holdfast.headers")))
-    print(*(f"headers.{name}" for name in constants if not name.startswith("_")))
-for name in holdfast.__all__:
-    print(name)
-    if isinstance(exported := getattr(holdfast, name), type):
-        print(*(f"{name}.{member}" for member in dir(exported) if not member.startswith("_")))
-"""
+RELEASES = [commit for commit in released.OF_LEVEL.values() if commit != released.SECOND_LEVEL]
+#: No release has documented the constructors of these classes, whose arguments are internal objects.
+MADE_BY_THE_CLIENT = {
+    f"holdfast.{prefix}{name}"
+    for prefix in ("", "Sync")
+    for name in ("Membership", "Subscription", "Transaction")
+}
+POSITIONAL = ("POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD")
+NAMED = ("POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY")
 
 
-def public_names(environment=None):
-    listed = subprocess.run(
-        [sys.executable, "-c", PUBLIC_NAMES], env=environment, capture_output=True, check=True, text=True
-    )
-    return set(listed.stdout.split())
+@cache
+def public_api(release=None):
+    environment = release and released.environment(released.source(release))
+    program = Path(__file__).with_name("public_api.py")
+    return json.loads(subprocess.check_output([sys.executable, program], env=environment))
 
 
-@pytest.mark.slow
+def refused_calls(then, now):
+    """Name the ways to call a function with the parameters ``then`` that the parameters ``now`` refuse."""
+    kinds = {kind for _, kind, _ in now}
+    positions = [name for name, kind, _ in now if kind in POSITIONAL]
+    names = {name for name, kind, _ in now if kind in NAMED}
+    for index, (name, kind, _) in enumerate(then):
+        if kind in NAMED and name not in names and "VAR_KEYWORD" not in kinds:
+            yield f"{name}= is gone"
+        elif kind in POSITIONAL and index >= len(positions) and "VAR_POSITIONAL" not in kinds:
+            yield f"{name} is no longer positional"
+        elif kind in POSITIONAL and name in positions and positions.index(name) != index:
+            yield f"{name} has moved"
+    required = {name for name, _, has_default in then if not has_default}
+    for name, kind, has_default in now:
+        if not has_default and not kind.startswith("VAR_") and name not in required:
+            yield f"{name} is required"
+
+
 @pytest.mark.parametrize(
-    "release",
+    ("now", "refused"),
     [
-        released.FIRST_RELEASE,
-        released.THIRD_LEVEL,
-        released.FOURTH_LEVEL,
-        released.FIFTH_LEVEL,
-        released.SIXTH_LEVEL,
+        (lambda a, b=1, d=1, *, c=1, e=1: None, []),
+        (lambda *args, **options: None, []),
+        (lambda a, b=1: None, ["c= is gone"]),
+        (lambda a, *, b=1, c=1: None, ["b is no longer positional"]),
+        (lambda a, d=1, b=1, *, c=1: None, ["b has moved"]),
+        (lambda a, b, *, c=1, d: None, ["b is required", "d is required"]),
     ],
 )
-def test_exported_classes_keep_their_released_members(release):
-    then, now = public_names(released.environment(released.source(release))), public_names()
-    assert "Client.publish" in then
-    assert then < now, sorted(then - now)
+def test_the_comparison_finds_each_kind_of_break(now, refused):
+    assert list(refused_calls(parameters(lambda a, b=1, *, c=1: None), parameters(now))) == refused
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [released.FOURTH_LEVEL, released.FIFTH_LEVEL, released.SIXTH_LEVEL])
+@pytest.mark.parametrize("release", RELEASES)
+def test_exported_names_keep_their_released_members_and_parameters(release):
+    then, now = public_api(release), public_api()
+    assert "holdfast.Client.publish" in then
+    breaks = [f"{name} is gone" for name in then.keys() - now.keys()]
+    for name in (then.keys() & now.keys()) - MADE_BY_THE_CLIENT:
+        if then[name] is not None and now[name] is not None:
+            breaks += [f"{name}: {refused}" for refused in refused_calls(then[name], now[name])]
+    assert not breaks, "\n".join(sorted(breaks))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", RELEASES[2:])
 def test_the_imports_of_released_pages_and_examples_work(release):
     released.source(release)  # This skips the test in a checkout without the history.
     statement = r"from holdfast[a-z0-9_.]* import [A-Za-z0-9_]+(, [A-Za-z0-9_]+)*"
