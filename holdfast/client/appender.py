@@ -11,15 +11,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from typing import Any
 
 import grpc
 
+from holdfast.client.blocking.client import SyncClient
 from holdfast.client.client import Client
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import BatchAck
 from holdfast.client.publishing.batches import TURNS
+from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
 from holdfast.client.transport.tasks import settle
@@ -78,13 +81,18 @@ class NewRecord:
 Groups = dict[int, list[NewRecord]]
 
 
+async def _connection_of(client: Client) -> Connection:
+    """Return a client's connection, which only the client's own event loop may ask for."""
+    return client._connected
+
+
 class Appender:
     """Loads records into a topic so that a failed load can resume, as ``holdfast publish`` does.
 
     If a record is refused, the records before it are stored, and those after it are not.
 
     Args:
-        bus: an open asynchronous client.
+        bus: an open client, asynchronous or synchronous.
         source: the name of the input, for messages.
         timeout: how long to try each request.
         headers: are added to every record.
@@ -99,7 +107,7 @@ class Appender:
 
     def __init__(
         self,
-        bus: Client,
+        bus: Client | SyncClient,
         topic: str,
         *,
         source: str = "",
@@ -109,7 +117,10 @@ class Appender:
         priority: str | None = None,
     ) -> None:
         self._priority: Any = 0 if priority is None else int(parse_priority(priority))
-        self._connection = bus._connected
+        self._threaded = bus._inner if isinstance(bus, SyncClient) else None
+        self._connection: Connection = (
+            bus._run(_connection_of(bus._client)) if isinstance(bus, SyncClient) else bus._connected
+        )
         self._turn = asyncio.Lock()
         self._topic = topic
         self._source = source
@@ -131,11 +142,23 @@ class Appender:
             FailedPreconditionError: an earlier call has left records in doubt.
             HoldfastError: a record was refused, and the message names its line; or brokers did not answer.
         """
+        work = partial(self._append, list(records))
+        return await (work() if self._threaded is None else self._threaded.run_async(work))
+
+    def append_sync(self, records: Sequence[NewRecord]) -> list[BatchAck]:
+        """Do what ``append`` does, in a program without an event loop. It needs a synchronous client."""
+        if self._threaded is None:
+            raise InvalidArgumentError(
+                "append_sync needs a client of connect_sync; write `await append(...)`"
+            )
+        return self._threaded.run(self._append(list(records)))
+
+    async def _append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
         async with self._turn:
             if self.doubtful:
                 # Brokers would take new records under the same sequence numbers for a repeat, and drop them.
                 raise FailedPreconditionError("earlier records may or may not be stored; use a new Appender")
-            await self.partitions()
+            await self._read_topic()
             acks: list[BatchAck] = []
             at = 0
             while at < len(records):
@@ -146,6 +169,10 @@ class Appender:
 
     async def partitions(self) -> int:
         """Return the topic's number of partitions. The permission to publish is enough for this call."""
+        work = self._read_topic
+        return await (work() if self._threaded is None else self._threaded.run_async(work))
+
+    async def _read_topic(self) -> int:
         if not self._partitions:
             request = topics_pb2.GetTopicRequest(name=self._topic, to_publish=True)
             found = await self._connection.call(Topics.GetTopic, request, self._timeout)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, deque
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
@@ -81,18 +81,6 @@ def _in_turns(rows: Sequence[Row]) -> list[list[Row]]:
         turns.setdefault(seen[row.key], []).append(row)
         seen[row.key] += bool(row.key)
     return list(turns.values())
-
-
-async def _run_on_loop_of(client: SyncClient, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Await work on the event loop of a synchronous client, without blocking the caller's event loop."""
-    thread = await asyncio.to_thread(lambda: client._loop)  # A lazy client connects here.
-    client._inner.check_open()
-    try:
-        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work(), thread.loop))
-    except asyncio.CancelledError:
-        if not thread.running:
-            raise ClosedError("the client has been closed") from None
-        raise
 
 
 class Relay:
@@ -181,7 +169,7 @@ class Relay:
         if self._sync_client is None:
             await self._run()
         else:
-            await _run_on_loop_of(self._sync_client, self._run)
+            await self._sync_client._inner.run_async(self._run)
 
     def run_sync(self) -> None:
         """Do what ``run`` does, in a program without an event loop. Block until ``stop`` is called.

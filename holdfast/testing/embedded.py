@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -28,6 +28,9 @@ from holdfast.rpc.settings import load
 from holdfast.testing.clock import keep_loop_running, require_running_clock
 from holdfast.testing.scratch import apply_file
 from holdfast.testing.stand_in import no_credentials
+
+#: Contexts and the environment are about other brokers.
+_ALONE: dict[str, Any] = {"context": ""}
 
 
 @asynccontextmanager
@@ -65,6 +68,7 @@ async def embedded(
     data_dir: Path | None = None,
     settings: Mapping[str, Any] | None = None,
     *,
+    client: Client | None = None,
     setup: str | Path | None = None,
     **options: Any,
 ) -> AsyncIterator[Client]:
@@ -73,12 +77,15 @@ async def embedded(
     Args:
         data_dir: see ``embedded_broker``.
         settings: see ``embedded_broker``.
+        client: the program's own closed client, as in ``embedded_sync``.
         setup: a file for ``holdfast apply``, which is applied before the block begins.
         options: those of ``holdfast.connect``.
     """
-    # Contexts and the environment are about other brokers.
-    options = {"context": ""} | options
-    async with embedded_broker(data_dir, settings) as address, connect(address, **options) as bus:
+    _check_client(client, Client, data_dir, options)
+    async with embedded_broker(data_dir, settings) as address, AsyncExitStack() as stack:
+        if client is not None:
+            stack.enter_context(_redirected(client, address))
+        bus = await stack.enter_async_context(client or connect(address, **(_ALONE | options)))
         if setup is not None:
             await apply_file(bus, Path(setup))
         yield bus
@@ -117,27 +124,33 @@ def embedded_sync(
     Raises:
         FailedPreconditionError: that client has already connected.
     """
-    if isinstance(data_dir, SyncClient) or (client and (options or not isinstance(client, SyncClient))):
-        text = "pass a client of connect_sync as client=, and give it no further options"
-        raise InvalidArgumentError(text, metadata={"field": "client"})
-    with embedded_broker_sync(data_dir, settings) as address:
-        options = {"context": ""} | options
-        with connect_sync(address, **options) if client is None else _redirected(client, address) as bus:
-            if setup is not None:
-                bus._run(apply_file(bus._client, Path(setup)))
-            yield bus
+    _check_client(client, SyncClient, data_dir, options)
+    with embedded_broker_sync(data_dir, settings) as address, ExitStack() as stack:
+        if client is not None:
+            stack.enter_context(_redirected(client._client, address))
+        bus = stack.enter_context(client or connect_sync(address, **(_ALONE | options)))
+        if setup is not None:
+            bus._run(apply_file(bus._client, Path(setup)))
+        yield bus
+
+
+def _check_client(client: object, kind: type, data_dir: object, options: Mapping[str, Any]) -> None:
+    if isinstance(data_dir, Client | SyncClient) or (client and (options or not isinstance(client, kind))):
+        raise InvalidArgumentError(
+            "pass a client of connect to embedded, or one of connect_sync to embedded_sync, as client=, and "
+            "give it no further options",
+            metadata={"field": "client"},
+        )
 
 
 @contextmanager
-def _redirected(client: SyncClient, address: str) -> Iterator[SyncClient]:
-    """Open a client at another address. It stays closed afterwards, so a stray call reaches no broker."""
-    inner = client._client
+def _redirected(inner: Client, address: str) -> Iterator[None]:
+    """Give a closed client another address until the block ends."""
     if inner._session is not None:
         raise FailedPreconditionError("the client is open: close it, or use connect_sync(lazy=True)")
     before = inner._endpoints, inner._effects
     inner._endpoints, inner._effects = address, replace(inner._effects, credentials=no_credentials)
     try:
-        with client:
-            yield client
+        yield
     finally:
         inner._endpoints, inner._effects = before

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import deque
-from collections.abc import AsyncGenerator, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import contextmanager
+from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from holdfast.client.blocking.loop_thread import LoopThread
@@ -157,7 +158,18 @@ class ThreadedClient:
             raise
         return thread.run(work)
 
-    def iterate(self, items: AsyncGenerator[_T, None]) -> Iterator[_T]:
+    async def run_async(self, work: Callable[[], Coroutine[Any, Any, _T]]) -> _T:
+        """Await work on the client's thread, without blocking the caller's event loop."""
+        thread = await asyncio.to_thread(lambda: self.thread)  # A lazy client connects here.
+        self.check_open()
+        try:
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work(), thread.loop))
+        except asyncio.CancelledError:
+            if not thread.running:
+                raise ClosedError("the client has been closed") from None
+            raise
+
+    def iterate(self, items: AsyncGenerator[_T, None], limit: TimeLimit | None = None) -> Iterator[_T]:
         """Yield the items of a generator that runs on the client's thread, and close the generator."""
 
         async def take() -> _T | None:
