@@ -115,7 +115,7 @@ def _blocking(method: ast.AsyncFunctionDef, source: str) -> str:
     call = f"self._client.{method.name}({', '.join(passed)})"
     match returns:
         case ast.Subscript(ast.Name("AsyncGenerator"), ast.Tuple([item, _])):
-            result, body = f"Iterator[{ast.unparse(item)}]", f"yield from self._inner.iterate({call})"
+            result, body = f"Iterator[{ast.unparse(item)}]", f"return self._inner.iterate({call})"
         case ast.Constant(None):
             result, body = "None", f"self._inner.run({call})"
         case _:

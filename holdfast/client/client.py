@@ -57,6 +57,7 @@ from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
 from holdfast.common.contexts import find
 from holdfast.common.opening import OPENER
+from holdfast.common.snapshots import snapshot
 from holdfast.common.target import FileName, Target
 from holdfast.errors import ClosedError
 
@@ -97,7 +98,7 @@ class Client(
     ) -> None:
         parse_endpoints(endpoints)
         self._effects = effects
-        self._endpoints = endpoints
+        self._endpoints = snapshot(endpoints)
         self.options = options
         #: ``clock.sleep`` and ``clock.now`` go by real time, and by virtual time under a ``TestBus``.
         self.clock = Clock()

@@ -28,7 +28,7 @@ from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.health import ClientHealth
-from holdfast.client.model.inputs import HeadersInput, Key
+from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_key
 from holdfast.client.model.parameters import like_method
 from holdfast.client.model.payloads import chosen_decoder
 from holdfast.client.model.positions import Place, TimeBasis
@@ -173,7 +173,8 @@ class SyncClient(BlockingCalls):
         priority: str | None = None,
     ) -> None:
         """Hand one record over; waits only while the buffer is full. ``flush()`` tells of losses."""
-        # Encoded here and not on the loop's thread: the caller may go on to change the object.
+        # The arguments are encoded here and not on the loop's thread, because the caller may change them.
+        key, headers = None if key is None else to_key(key), to_headers(headers)
         self._inner.send(topic, to_value(value), key, headers=headers, timestamp=timestamp, priority=priority)
 
     def flush(self) -> None:

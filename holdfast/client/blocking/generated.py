@@ -447,7 +447,7 @@ class BlockingCalls:
             UnknownTopicError: the topic does not exist.
             HoldfastError: no broker answered, or the connection broke on the way.
         """
-        yield from self._inner.iterate(self._client.dead_letters(topic, chosen, limit=limit, brief=brief))
+        return self._inner.iterate(self._client.dead_letters(topic, chosen, limit=limit, brief=brief))
 
     def delayed(
         self,
@@ -1025,7 +1025,7 @@ class BlockingCalls:
         Raises:
             HoldfastError: the errors of ``replay``.
         """
-        yield from self._inner.iterate(
+        return self._inner.iterate(
             self._client.replay_batches(
                 topic,
                 start=start,

@@ -18,8 +18,8 @@ from holdfast.client.process.unsent_at_exit import LAST_SECONDS, exit_guard
 from holdfast.errors import ClosedError, FailedPreconditionError, HoldfastError, OverloadedError
 
 _T = TypeVar("_T")
-#: The arguments of one call of ``send``; the first is the topic.
-_Sent = tuple[tuple[Any, ...], dict[str, Any]]
+#: The arguments of one call of ``send``; the first is the topic. The context holds the caller's span.
+_Sent = tuple[tuple[Any, ...], dict[str, Any], Context]
 
 #: So many records may wait for the loop's thread.
 _HANDED = 1000
@@ -255,7 +255,7 @@ class ThreadedClient:
         """Hand a record over; waits only while the buffer is full. See ``Client.send``."""
         self.check_open()
         thread = self.thread  # If no broker answers, the record must not stay behind.
-        self._handed.append(((topic, *arguments), options))
+        self._handed.append(((topic, *arguments), options, copy_context()))
         with self._lock:
             if not self._handing:
                 self._handing = True
@@ -290,9 +290,9 @@ class ThreadedClient:
 
     def _send(self, sent: _Sent) -> bool:
         """Give one record to the client; return False if it has to wait for capacity."""
-        arguments, options = sent
+        arguments, options, context = sent
         try:
-            self.client.send(*arguments, **options)
+            context.run(self.client.send, *arguments, **options)
         except OverloadedError:
             return False
         except Exception as error:  # noqa: BLE001  (those behind it must not wait for it)

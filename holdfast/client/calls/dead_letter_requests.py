@@ -16,6 +16,7 @@ from holdfast.client.model.inputs import Key, to_key
 from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.failures import from_result, is_uncertain
+from holdfast.common.snapshots import snapshot
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, UnavailableError
 from holdfast.records import Headers
 from holdfast.v1 import groups_pb2
@@ -82,6 +83,9 @@ class DeadLetterFilter:
     until: Time | None = None
     partition: int | None = None
     offsets: Collection[int] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "offsets", snapshot(self.offsets))
 
     def to_message(self, now_us: int | None = None) -> groups_pb2.DeadLetterFilter:
         """Return the wire form. Relative times count from ``now_us``, or from the system's time.

@@ -29,6 +29,7 @@ from holdfast.client.model.positions import Place, to_partitions, to_position
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.common.snapshots import snapshot
 from holdfast.common.time_window import missed_in_words
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
 from holdfast.v1 import groups_pb2
@@ -285,6 +286,7 @@ class GroupCalls(Calls):
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
                 not exist.
         """
+        places = snapshot(places)
         await check_replay_exists(self._connected, replay, timeout)
         if places is None:
             return await self._restore(group, [], discard, replay, timeout)

@@ -13,6 +13,7 @@ from holdfast.client.model.monitoring import StuckRecord
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.common.offset_runs import runs_of
+from holdfast.common.snapshots import snapshot
 from holdfast.errors import AlreadySettledError, InvalidArgumentError
 from holdfast.text.places import parse_place
 from holdfast.v1 import bus_pb2, groups_pb2
@@ -104,11 +105,11 @@ class ResolvingCalls(Calls):
             AlreadySettledError: the group has settled one of the records.
             FencedError: the partition has been sought or has changed its owner meanwhile.
         """
+        left = iter(snapshot(offsets))
         parts = (
             await self._connected.call(Groups.GetGroup, groups_pb2.GetGroupRequest(name=group), None)
         ).partitions
         fence = next((it.fence for it in parts if (it.topic, it.partition) == (topic, partition)), 0)
-        left = iter(offsets)
         while step := sorted(set(islice(left, _MAX_SKIPPED))):
             base, runs = runs_of(step)
             request = bus_pb2.TransactRequest(transaction_id=self._effects.transaction_id())

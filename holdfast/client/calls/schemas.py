@@ -21,6 +21,7 @@ from holdfast.client.model.positions import Place
 from holdfast.client.model.round_trips import IgnoredFields
 from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
 from holdfast.client.model.times import Duration
+from holdfast.common.snapshots import snapshot
 from holdfast.conditions.deletions import is_deletion
 from holdfast.errors import (
     FailedPreconditionError,
@@ -172,6 +173,7 @@ class SchemaCalls(Calls):
             FailedPreconditionError: there is nothing to check against.
             HoldfastError: the errors of ``replay``.
         """
+        start, end = snapshot(start), snapshot(end)
         if schema is None and decode is None:
             info = await self._connected.call(Schemas.GetSchema, pb.GetSchemaRequest(topic=topic), timeout)
             schema = from_schema_info(topic, info).document if info.HasField("schema") else None

@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from functools import wraps
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar, cast
 
+from holdfast.common.snapshots import snapshot
 from holdfast.errors import FailedPreconditionError
 
 _P = ParamSpec("_P")
@@ -70,7 +71,9 @@ def fails_after_cancellation(
 
     @wraps(function)
     def start(*args: _P.args, **kwargs: _P.kwargs) -> AsyncGenerator[_T, None]:
-        source, cancelled = function(*args, **kwargs), False
+        # A generator would read its arguments only at its first item.
+        named = {name: snapshot(value) for name, value in kwargs.items()}
+        source, cancelled = cast(Any, function)(*map(snapshot, args), **named), False
 
         async def fetch() -> tuple[_T] | None:
             nonlocal cancelled

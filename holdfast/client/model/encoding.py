@@ -50,7 +50,7 @@ def to_value(value: Value) -> bytes:
 
 
 def to_values(values: Iterable[Value]) -> Sequence[bytes]:
-    """Encode the values of many records; a list or tuple of bytes comes back as it is.
+    """Encode the values of many records; the result does not change when ``values`` does.
 
     Raises:
         InvalidArgumentError: ``values`` is a single value, or a value cannot be encoded.
@@ -60,7 +60,7 @@ def to_values(values: Iterable[Value]) -> Sequence[bytes]:
             f"values must be a sequence with one value for each record, not a {type(values).__qualname__}",
             metadata={"field": "values"},
         )
-    column: Any = values if isinstance(values, list | tuple) else list(values)
+    column: Any = values if isinstance(values, tuple) else list(values)
     return [to_value(value) for value in column] if set(map(type, column)) - {bytes} else column
 
 

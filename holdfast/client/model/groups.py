@@ -19,6 +19,7 @@ from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, RouteInfo, from_record_in_route
 from holdfast.client.model.times import Duration, moment, seconds_of
 from holdfast.common.missed import group_missed_in_words
+from holdfast.common.snapshots import snapshot
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
@@ -114,6 +115,8 @@ class GroupDefinition:
                 object.__setattr__(self, name, seconds_of(value, name))
             elif isinstance(value, Iterator):
                 object.__setattr__(self, name, tuple(value))  # The check below would exhaust an iterator.
+        for name in ("topics", "patterns", "exclude"):
+            object.__setattr__(self, name, snapshot(getattr(self, name)))
         GROUP_SETTINGS["tenant_concurrency"].check(self.tenant_concurrency)
         to_definition(self, now_us=0)
         if self.where:

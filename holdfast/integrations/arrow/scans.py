@@ -13,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 
 from holdfast import Batch, Condition, Cut, SyncClient, TopicInfo
+from holdfast.common.snapshots import snapshot
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.rows import OnError, Rows
 from holdfast.integrations.arrow.values import converter_for
@@ -97,7 +98,8 @@ def scan(
         options["where"] = Condition(options["where"])
     new_rows = partial(Rows, converter_for(value), headers=headers, on_error=on_error)
     cut, now = bus.cut(), datetime.now(UTC)
-    start, end = _absolute(start, "start", now), _absolute(end, "end", now)
+    start, end = _absolute(snapshot(start), "start", now), _absolute(snapshot(end), "end", now)
+    topic, options = snapshot(topic), {name: snapshot(option) for name, option in options.items()}
     start = cut if start == "latest" else start
     end = cut if end in (None, "latest") else end
     replay = partial(

@@ -153,7 +153,7 @@ def test_one_value_is_not_taken_for_many(one: Any) -> None:
 
 def test_many_values() -> None:
     same = [b"a", b"b"]
-    assert to_values(same) is same
+    assert to_values(same) == same
     assert to_values({"id": n} for n in range(2)) == [b'{"id":0}', b'{"id":1}']
 
 
