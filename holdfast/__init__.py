@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from holdfast.client.blocking.client import SyncClient, SyncSubscription, connect_sync
     from holdfast.client.blocking.membership import SyncMembership
     from holdfast.client.blocking.table import SyncTable
+    from holdfast.client.blocking.timed import TimedIterator
     from holdfast.client.blocking.transaction import SyncTransaction
     from holdfast.client.calls.dead_letter_requests import (
         DeadLetter,
@@ -126,6 +127,7 @@ _HOMES = {
     "client.model.cut": ("Cut",),
     "client.tables.table": ("Table",),
     "client.blocking.table": ("SyncTable",),
+    "client.blocking.timed": ("TimedIterator",),
     "client.client": ("Client", "connect"),
     "client.consuming.consumer": ("Subscription",),
     "client.calls.dead_letter_requests": ("DeadLetter", "DeadLetterFilter", "DiscardResult", "RedriveResult"),
@@ -311,6 +313,7 @@ __all__ = [
     "SyncTable",
     "SyncTransaction",
     "Table",
+    "TimedIterator",
     "TokenInfo",
     "TopicInfo",
     "TopicMissing",

@@ -52,7 +52,7 @@ SUBJECTS = (
     Subject(
         "reading",
         "Replays and tables",
-        "reading cut bookmark table replays",
+        "reading cut bookmark table replays timed",
         "Client.replay Client.replay_batches Batch",
     ),
     Subject(

@@ -38,6 +38,7 @@ PUBLIC = [
     "PayloadError",
     "decoder_for",
     "SyncTable",
+    "TimedIterator",
     "Table",
     "DeadLetter",
     "DeadLetterFilter",

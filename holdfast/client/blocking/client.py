@@ -16,6 +16,7 @@ from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.blocking.membership import SyncMembership
 from holdfast.client.blocking.table import SyncTable
 from holdfast.client.blocking.threaded import ThreadedClient
+from holdfast.client.blocking.timed import TIMED_OUT, TimedIterator, TimeLimit
 from holdfast.client.blocking.transaction import SyncTransaction
 from holdfast.client.client import Client, connect
 from holdfast.client.consuming.bundles import Bundler
@@ -202,7 +203,7 @@ class SyncClient(BlockingCalls):
         payload: TypeForm[Payload_co] = None,  # type: ignore[assignment]  # noqa: RUF013
         decode: Callable[[bytes], Payload_co] | None = None,
         **keywords: Unpack[_ReplayOptions],
-    ) -> Iterator[Record[Payload_co]]:
+    ) -> TimedIterator[Record[Payload_co]]:
         """Yield the records of one topic or of several. See ``Client.replay``."""
         decode = chosen_decoder(payload, decode)
         bundler, options = Bundler(), dict[str, Any](keywords)
@@ -210,9 +211,16 @@ class SyncClient(BlockingCalls):
             if options.get(name) is not None:
                 options[name] = bundler.in_order(options[name])
         batches = self._client.replay_batches(topic, join=True, **options)
-        for bundle in self._inner.iterate(bundler.bundles(batches)):
-            for batch in bundle:
-                yield from records_of(batch, decode)
+
+        def records(limit: TimeLimit) -> Iterator[Record[Payload_co]]:
+            for bundle in self._inner.iterate(bundler.bundles(batches), limit):
+                if bundle is TIMED_OUT:
+                    yield TIMED_OUT
+                    continue
+                for batch in bundle:
+                    yield from records_of(batch, decode)
+
+        return TimedIterator(records)
 
     like_method(Client.replay)(replay)  # As a decorator, it would hide the payload's type from checkers.
 

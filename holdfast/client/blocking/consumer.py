@@ -9,6 +9,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from holdfast.client.blocking.fetched import Fetched
 from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.blocking.timed import TIMED_OUT, TimedIterator, TimeLimit
 from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import SubscriptionEvent
@@ -39,22 +40,33 @@ class SyncConsumer(ABC, Generic[_M]):
         """Return the object to give to the application: the member leaves when that object is dropped."""
         return self._membership.readers.handle_of(self)
 
-    def __iter__(self) -> Iterator[Record]:
+    def __iter__(self) -> TimedIterator[Record]:
+        return TimedIterator(self._records)
+
+    def _records(self, limit: TimeLimit) -> Iterator[Record]:
         consumer, member, may_begin = self._itself, self._membership, self._membership.may_begin
         try:
-            while may_begin() or consumer._run(member.wait_for_leases()):
-                record = consumer._fetched.next()
-                if record is not None:
-                    if member.max_lease_ms and member.is_overdue(record):
-                        consumer._run(consumer._release(record))
-                        continue
+            while True:
+                has_leases = may_begin()
+                record = consumer._fetched.next() if has_leases else None
+                if record is None:
+                    more = consumer._run(consumer._wait(limit, has_leases=has_leases))
+                    if more is TIMED_OUT:
+                        yield TIMED_OUT
+                    elif not more:
+                        return
+                elif member.max_lease_ms and member.is_overdue(record):
+                    consumer._run(consumer._release(record))
+                else:
                     yield settled_through(record, consumer)
                     if member.auto_ack:
                         consumer.ack(record)
-                elif not consumer._run(consumer._fetch()):
-                    return
         finally:
             del self  # A notebook keeps the last traceback, which must not keep the handle alive.
+
+    async def _wait(self, limit: TimeLimit, *, has_leases: bool) -> object:
+        """Wait for records, or for the leases of those that are here; return False when no more will come."""
+        return await limit.wait(self._fetch() if has_leases else self._membership.wait_for_leases())
 
     async def _release(self, record: Record) -> None:
         self._membership.release_overdue(record)

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from holdfast.client.blocking.threaded import ThreadedClient
+from holdfast.client.blocking.timed import TimedIterator, TimeLimit
 from holdfast.client.model.inputs import Key
 from holdfast.client.model.times import Duration
 from holdfast.client.tables.rows import Rows, RowsView
 from holdfast.client.tables.table import Table
 
 _V = TypeVar("_V")
-_T = TypeVar("_T")
 
 
 class SyncTable(RowsView[_V]):
@@ -52,7 +52,7 @@ class SyncTable(RowsView[_V]):
         """Delete a key, and return when the table shows that. See ``Table.delete``."""
         self._inner.run(self._table.delete(key, timeout=timeout))
 
-    def changes(self) -> Iterator[tuple[str, _V | None]]:
+    def changes(self) -> TimedIterator[tuple[str, _V | None]]:
         """Return an iterator over each change from this call on. See ``Table.changes``."""
 
         async def begin() -> AsyncIterator[tuple[str, _V | None]]:
@@ -60,7 +60,7 @@ class SyncTable(RowsView[_V]):
 
         changes = self._inner.run(begin())
         # Unlike a generator, this iterator can go on after a value that does not decode.
-        return iter(lambda: self._inner.run(_take(changes)), None)
+        return TimedIterator(lambda limit: iter(lambda: self._inner.run(_take(changes, limit)), None))
 
     def __repr__(self) -> str:
         return f"Sync{self._table!r}"
@@ -69,5 +69,5 @@ class SyncTable(RowsView[_V]):
         return self._table._rows()
 
 
-async def _take(items: AsyncIterator[_T]) -> _T | None:
-    return await anext(items, None)
+async def _take(items: AsyncIterator[object], limit: TimeLimit) -> Any:
+    return await limit.wait(anext(items, None))

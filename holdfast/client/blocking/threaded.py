@@ -11,6 +11,7 @@ from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.blocking.timed import TimeLimit
 from holdfast.client.client import Client
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads, uses_gevent
@@ -173,7 +174,7 @@ class ThreadedClient:
         """Yield the items of a generator that runs on the client's thread, and close the generator."""
 
         async def take() -> _T | None:
-            return await anext(items, None)
+            return await (limit.wait(anext(items, None)) if limit else anext(items, None))
 
         self.check_open()
         try:

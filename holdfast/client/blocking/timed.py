@@ -1,0 +1,65 @@
+"""Lets a thread wait for the next item of an iterator with a time limit, and go on afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable, Generator, Iterator
+from typing import Any, TypeVar
+
+from holdfast.client.model.times import Duration, to_wait
+
+_T_co = TypeVar("_T_co", covariant=True)
+
+#: An iterator yields this when its time limit has passed, because an exception would end a generator.
+TIMED_OUT: Any = object()
+
+
+class TimeLimit:
+    """Holds the monotonic time at which the current wait of an iterator ends."""
+
+    until = math.inf
+
+    async def wait(self, work: Awaitable[Any]) -> Any:
+        """Return the result of the work, or cancel the work at the limit and return ``TIMED_OUT``."""
+        limit = asyncio.timeout(None if self.until == math.inf else self.until - time.monotonic())
+        try:
+            async with limit:
+                return await work
+        except TimeoutError:
+            if limit.expired():
+                return TIMED_OUT
+            raise
+
+
+class TimedIterator(Iterator[_T_co]):
+    """Yields the items of a synchronous replay, member or ``changes()``, and can wait with a time limit."""
+
+    def __init__(self, make: Callable[[TimeLimit], Iterator[_T_co]]) -> None:
+        self._limit = TimeLimit()
+        self._items = make(self._limit)
+
+    def __next__(self) -> _T_co:
+        return next(self._items)
+
+    def next(self, timeout: Duration) -> _T_co:
+        """Return the next item, and wait at most ``timeout`` seconds for it.
+
+        Raises:
+            TimeoutError: no item came in time. The iterator continues, and has lost nothing.
+            StopIteration: there are no more items.
+        """
+        self._limit.until = time.monotonic() + to_wait(timeout, "timeout")
+        try:
+            item = next(self._items)
+        finally:
+            self._limit.until = math.inf
+        if item is TIMED_OUT:
+            raise TimeoutError("no item came within the timeout; the iterator can be used again")
+        return item
+
+    def close(self) -> None:
+        """End a replay now, instead of when this iterator is dropped."""
+        if isinstance(self._items, Generator):
+            self._items.close()
