@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from holdfast.client.consuming.consumer import Subscription
     from holdfast.client.consuming.membership import Membership
     from holdfast.client.handlers.breaker import Breaker
-    from holdfast.client.handlers.classify import Outcome, Verdict
     from holdfast.client.handlers.context import Context
     from holdfast.client.handlers.subscriber import Handler, subscriber
     from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
@@ -109,6 +108,7 @@ if TYPE_CHECKING:
         Record,
         TopicInfo,
     )
+    from holdfast.client.model.verdict import Outcome, Verdict
     from holdfast.client.options import ClientOptions
     from holdfast.client.publishing.transaction import Transaction, TransactionResult
     from holdfast.client.tables.table import Table
@@ -166,7 +166,7 @@ _HOMES = {
     ),
     "client.calls.lag": ("PartitionLag",),
     "client.handlers.breaker": ("Breaker",),
-    "client.handlers.classify": ("Outcome", "Verdict"),
+    "client.model.verdict": ("Outcome", "Verdict"),
     "client.handlers.context": ("Context",),
     "client.model.handler_errors": (
         "ParkRecord",

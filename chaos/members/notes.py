@@ -19,9 +19,10 @@ from holdfast.chaos.checker.delivery_events import (
 from holdfast.chaos.checker.history import Event
 from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.consuming.record_states import RELEASE, Partition, Ticket
+from holdfast.client.consuming.record_states import Partition, Ticket
 from holdfast.client.model import events
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import RELEASE
 from holdfast.common.offset_runs import offsets_of
 from holdfast.v1 import bus_pb2
 
@@ -284,7 +285,7 @@ class MemberNotes:
     def _say_again(self) -> None:
         """What was said over an earlier connection is said over this one, where it is still taken."""
         unsent = self._core.records.settles.unsent()
-        again = {(*each.place, at): each.outcome for each in unsent for at in each.offsets}
+        again = {(*each.place, at): each.verdict for each in unsent for at in each.offsets}
         for spot, told in list(self._told.items()):
             if told.session != self.session:
                 del self._told[spot]

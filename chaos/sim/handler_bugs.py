@@ -9,14 +9,14 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
-from holdfast.client.handlers import runner
-from holdfast.client.handlers.classify import Outcome, Verdict
+from holdfast.client.consuming import member_core
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.hooks import Hooks, Partition
-from holdfast.client.handlers.job import Job, Why
+from holdfast.client.handlers.job import Call, CallState
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.verdicts import Verdicts
+from holdfast.client.model.verdict import Outcome, Verdict
 
 
 def _lane_freed_early() -> AbstractContextManager[None]:
@@ -28,10 +28,10 @@ def _stop_charges() -> AbstractContextManager[None]:
     """What a stop ends counts as failed."""
     stock = Verdicts.of
 
-    def of(self: Verdicts, job: Job, error: BaseException | None, *, stopping: bool) -> Verdict:
-        if error is not None and job.why is Why.STOPPED:
+    def of(self: Verdicts, call: Call, error: BaseException, *, stopping: bool) -> Verdict:
+        if call.state is CallState.STOPPED:
             return Verdict(Outcome.RETRY, "stopped")
-        return stock(self, job, error, stopping=stopping)
+        return stock(self, call, error, stopping=stopping)
 
     return replaced(Verdicts, "of", of)
 
@@ -64,7 +64,7 @@ def _run_goes_on() -> AbstractContextManager[None]:
     """Handle the rest of a key's run after one of its records has failed."""
     return together(
         replaced(JobQueues, "drop_behind", lambda *_: ()),
-        replaced(runner, "is_behind_break", lambda _: False),
+        replaced(member_core, "is_behind_break", lambda _: False),
     )
 
 

@@ -10,10 +10,10 @@ from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.checker.history import History, Outcome
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.consuming.record_states import Nack
-from holdfast.client.handlers.job import Job
+from holdfast.client.consuming.settles import milliseconds
+from holdfast.client.handlers.job import Call
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.model import events
+from holdfast.client.model import events, verdict
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record
 from holdfast.client.publishing.transaction import Transaction, TransactionResult
@@ -23,11 +23,12 @@ from holdfast.v1 import bus_pb2
 #: With these a transaction has done nothing.
 NOT_DONE = (TransactionRefusedError, NoLeaderError, OverloadedError)
 
-_SAID: Mapping[int, Verdict] = {
-    bus_pb2.NACK_KIND_RETRY: "nack",
-    bus_pb2.NACK_KIND_PARK: "park",
-    bus_pb2.NACK_KIND_REJECT: "reject",
-    bus_pb2.NACK_KIND_RELEASE: "release",
+_SAID: Mapping[verdict.Outcome, Verdict] = {
+    verdict.Outcome.ACK: "ack",
+    verdict.Outcome.RETRY: "nack",
+    verdict.Outcome.PARK: "park",
+    verdict.Outcome.REJECT: "reject",
+    verdict.Outcome.RELEASE: "release",
 }
 
 Partition = tuple[str, int]
@@ -102,17 +103,15 @@ class HandlerNotes:
 
         def acking_all(records: Iterable[Record]) -> None:
             for record in records:
-                reporting(record, None)
+                reporting(record, verdict.ACK)
 
-        def reporting(record: Record, said: Nack | None, /) -> bool:
+        def reporting(record: Record, said: verdict.Verdict, /) -> bool:
             topic, partition, offset = record[:3]
             fence = self._fence((topic, partition, offset))
             counts = report(record, said)
-            if counts and said is None:
-                self._told((topic, partition, offset), "ack", None, fence)
-            elif counts and said is not None:
-                self._told((topic, partition, offset), _SAID[said.kind], said.delay_ms, fence)
-                if handed.in_order:
+            if counts:
+                self._told((topic, partition, offset), _SAID[said.outcome], milliseconds(said.delay), fence)
+                if handed.in_order and said is not verdict.ACK:
                     # What is behind it is void with it, also what was in the same call.
                     for spot in [each for each in self._held if each[:2] == (topic, partition)]:
                         if spot[2] > offset:
@@ -132,10 +131,10 @@ class HandlerNotes:
         """What it begins is in a handler's hands."""
         begin = runner._begin
 
-        def beginning(job: Job) -> None:
-            for each in job.batch:
-                self._begins(each.record)
-            begin(job)
+        def beginning(call: Call) -> None:
+            for job in call.batch:
+                self._begins(job.record)
+            begin(call)
 
         runner._begin = beginning  # type: ignore[method-assign]
 

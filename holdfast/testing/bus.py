@@ -21,6 +21,7 @@ from itertools import count
 from pathlib import Path
 from types import ModuleType, TracebackType
 from typing import Any, ClassVar
+from weakref import WeakSet
 
 from holdfast.client.blocking.client import SyncClient
 from holdfast.client.calls import dead_letter_requests as dead_letters
@@ -34,12 +35,13 @@ from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.calls.topic_requests import to_topic_info
 from holdfast.client.calls.topics import new_topic_limits, warn_of_kept_settings
 from holdfast.client.client import Client
+from holdfast.client.consuming.link import OnRefusal
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import failure_of
 from holdfast.client.handlers.including import handlers_in
-from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.job import Call
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.shared_member import combine
 from holdfast.client.handlers.starting import dead_letter_bytes
@@ -178,7 +180,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         #: Handlers that form one member run under the id of the first.
         self._member_ids: dict[str, str] = {}
         #: Calls that were waited for long enough.
-        self._left_alone: set[Job | SideCall] = set()
+        self._left_alone: WeakSet[Call | SideCall] = WeakSet()
         self._begun: dict[str, list[Record]] = {}
         self._relays: list[asyncio.Task[None]] = []
         #: A synchronous test runs plain functions on its own thread.
@@ -389,6 +391,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         max_in_flight: int,
         queues: bool,
         on_event: Callable[[SubscriptionEvent], None],
+        on_refusal: OnRefusal | None = None,
         **named: Any,
     ) -> Membership:
         hello = self._client._hello(*given, **named)
@@ -399,6 +402,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             max_in_flight=max_in_flight,
             queues=queues,
             on_event=on_event,
+            on_refusal=on_refusal,
         )
         return Membership(link)
 
@@ -619,12 +623,11 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             some |= runner.link.turn()
         return some
 
-    def _at_work(self) -> set[Job | SideCall]:
-        found: set[Job | SideCall] = set()
+    def _at_work(self) -> set[Call | SideCall]:
+        found: set[Call | SideCall] = set()
         for runner in self._living():
             found |= runner.at_work(self.clock)
-        self._left_alone = {call for call in self._left_alone if not call.told}
-        return found - self._left_alone
+        return found.difference(self._left_alone)
 
     def _living(self) -> list[LocalRunner]:
         """Return the runners of all members that have not ended, those of live records first."""

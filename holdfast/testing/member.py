@@ -11,7 +11,7 @@ from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.invoking import Apart
-from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.job import Call
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.events import Disconnected
@@ -185,23 +185,25 @@ class LocalRunner(Runner):
     def __init__(
         self, handler: Handler[Any, Any], member: Membership, *, begun: list[Record], **named: Any
     ) -> None:
-        def note(job: Job) -> None:
-            begun.extend(each.record for each in job.batch if not each.skip)
-
-        super().__init__(handler, member, **named, on_begin=note)
+        super().__init__(handler, member, **named)
+        self._begun_records = begun
         assert isinstance(member.link, LocalLink)
         self.link = member.link
 
-    def _ended(self, job: Job, error: BaseException | None, apart: Apart) -> None:
-        warn_of_assertion((job.handler or self.handler).name, error)
-        super()._ended(job, error, apart)
+    def _ended(self, call: Call, error: BaseException | None, apart: Apart) -> None:
+        warn_of_assertion((call.handler or self.handler).name, error)
+        super()._ended(call, error, apart)
 
     @property
     def has_room(self) -> bool:
         """Tell whether the runner can take more records."""
         return self._core.room > 0
 
-    def at_work(self, clock: VirtualClock) -> set[Job | SideCall]:
-        """Calls that may end without virtual time."""
-        jobs = {job for job in self._core.at_work if not clock.sleeps(self._at.get(job))}
-        return jobs | {call for call in self._calls.under_way if not clock.sleeps(call.task)}
+    def _begin(self, call: Call) -> None:
+        self._begun_records.extend(job.record for job in call.batch if not job.skip)
+        super()._begin(call)
+
+    def at_work(self, clock: VirtualClock) -> set[Call | SideCall]:
+        """Return the calls that may end without virtual time."""
+        calls = {call for call in self._core.at_work if not clock.sleeps(call.task)}
+        return calls | {call for call in self._calls.under_way if not clock.sleeps(call.task)}

@@ -9,10 +9,11 @@ from types import SimpleNamespace
 from typing import Any
 
 from holdfast.client.consuming.consumer import NOTHING
-from holdfast.client.handlers.classify import Verdict
-from holdfast.client.handlers.job import Begin, Decision, Job, Settle
+from holdfast.client.consuming.record_states import Obstacle
+from holdfast.client.handlers.job import Begin, Call, Decision, Settle
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import Outcome, Verdict
 from holdfast.errors import HoldfastError
 from holdfast.v1 import bus_pb2
 
@@ -32,8 +33,8 @@ def options(**given: Any) -> Options:
     return Options(**{"topics": ("orders",), "group": "billing", "dead_letter": "billing.dead", **given})
 
 
-def begun(decisions: list[Decision]) -> list[Job]:
-    return [decision.job for decision in decisions if isinstance(decision, Begin)]
+def begun(decisions: list[Decision]) -> list[Call]:
+    return [decision.call for decision in decisions if isinstance(decision, Begin)]
 
 
 def told(decisions: list[Decision]) -> list[tuple[int, Verdict]]:
@@ -59,7 +60,7 @@ class FakeConnection:
         self.flow: list[str] = []
         self.extended: list[tuple[int, float]] = []
         self.asked: list[int] = []
-        self.closed = False
+        self.closed = self.by_transaction = False
         self.link = SimpleNamespace()
         self.committed: dict[tuple[str, int], int] = {}
         self.definition: bus_pb2.GroupDefinition | None = None
@@ -100,6 +101,9 @@ class FakeConnection:
     def may_begin(self) -> bool:
         return True
 
+    def obstacle(self, record: Record) -> Obstacle | None:
+        return None if self.may_begin() else Obstacle.UNCONFIRMED
+
     def take_one(self) -> Record | None:
         return self.coming.popleft() if self.coming else None
 
@@ -113,6 +117,12 @@ class FakeConnection:
             self._changed.clear()
             await self._changed.wait()
         return [self.coming.popleft() for _ in range(min(limit, len(self.coming)))]
+
+    def settle(self, record: Record, verdict: Verdict) -> None:
+        if verdict.outcome in (Outcome.RETRY, Outcome.PARK):
+            self.delays.append(verdict.delay)
+        if verdict.outcome is not Outcome.ACK or not self.by_transaction:
+            self._tell(record, verdict.outcome.value, "" if verdict.outcome is Outcome.ACK else verdict.error)
 
     def ack(self, record: Record) -> Awaitable[None]:
         return self._tell(record, "ack", "")

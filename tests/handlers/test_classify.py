@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from holdfast.client.handlers.classify import MAX_ERROR_BYTES, Outcome, Verdict, classify, cut, describe
+from holdfast.client.handlers.classify import MAX_ERROR_BYTES, classify, cut, describe
 from holdfast.client.model.handler_errors import (
     ParkRecord,
     PayloadError,
@@ -15,6 +15,7 @@ from holdfast.client.model.handler_errors import (
     RejectRecord,
     RetryLater,
 )
+from holdfast.client.model.verdict import Outcome, Verdict
 from holdfast.errors import InvalidArgumentError, OverloadedError, UnknownTopicError
 
 

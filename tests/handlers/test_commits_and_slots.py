@@ -22,6 +22,7 @@ class Worker:
 
     def __init__(self):
         self.clock, self.member = VirtualClock(), Member()
+        self.member.by_transaction = True
         self.began, self.running, self.most_running = [], 0, 0
         self.commits = defaultdict(asyncio.get_running_loop().create_future)
 
@@ -110,7 +111,7 @@ async def test_a_suspect_waits_for_all_commits_and_keeps_its_slot_for_its_own(wo
     await worker.commit(1)
     worker.member.deliver(record(3))
     await worker.rest()
-    assert (worker.began, worker.runner._core.committing) == ([0, 1, 2], {})
+    assert (worker.began, worker.runner._core.commit_seconds) == ([0, 1, 2], {})
     await worker.commit(2)
     assert worker.began == [0, 1, 2, 3]
 

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import CANCEL_GRACE, RunnerCore
 from holdfast.client.handlers.job import Cancel, Leave, Pause, Resume, Settle, Warn
 from holdfast.client.model.handler_errors import (
@@ -18,6 +17,7 @@ from holdfast.client.model.handler_errors import (
     RejectRecord,
     RetryLater,
 )
+from holdfast.client.model.verdict import Outcome, Verdict
 from holdfast.headers import REDRIVE_GROUP
 
 from .kit import begun, options, outcomes, record, told
@@ -49,7 +49,7 @@ def test_how_a_call_ends(error: BaseException | None, verdict: Verdict) -> None:
     runner = core(fatal=(LookupError,))
     (job,) = begun(runner.deliver([record(7)], 0.0))
     assert told(runner.ended(job, error, 1.0)) == [(7, verdict)]
-    assert (runner.busy, runner.waiting) == (0, 0)
+    assert (len(runner.calls), runner.waiting) == (0, 0)
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,7 @@ def test_a_rejected_record_without_a_dead_letter_topic_is_parked_and_said_once_a
 def test_no_more_than_concurrency_at_once() -> None:
     runner = core(concurrency=2)
     first, second = begun(runner.deliver([record(n) for n in range(4)], 0.0))
-    assert (runner.busy, runner.waiting) == (2, 2)
+    assert (len(runner.calls), runner.waiting) == (2, 2)
     (third,) = begun(runner.ended(first, None, 0.0))
     assert third.record.offset == 2
     assert [j.record.offset for j in begun(runner.ended(second, None, 0.0))] == [3]
@@ -145,7 +145,7 @@ def test_what_waits_behind_a_record_that_was_not_handled_is_handed_back(error: E
     assert [offset for offset, _ in told(out)] == [0, 1, 2]
     assert outcomes(out)[1:] == [(1, "release"), (2, "release")]
     assert begun(out) == []
-    assert (runner.busy, runner.waiting) == (1, 0)
+    assert (len(runner.calls), runner.waiting) == (1, 0)
     assert [j.record.offset for j in begun(runner.deliver([record(0)], 0.0))] == [0], "the queue is free"
 
 
@@ -170,7 +170,7 @@ def test_a_record_redriven_for_another_group_is_acknowledged_without_a_call() ->
 def test_in_an_exactly_once_group_it_takes_its_transaction() -> None:
     runner = core(semantics="exactly_once")
     (job,) = begun(runner.deliver([record(1, headers=((REDRIVE_GROUP, b"ledger"),))], 0.0))
-    assert job.skip
+    assert job.batch[0].skip
 
 
 # -- calls that do not end -------------------------------------------------------------------
@@ -184,10 +184,10 @@ def test_a_thread_past_its_time_is_given_up_and_keeps_its_slot() -> None:
     assert told(out) == [(0, Verdict(Outcome.RETRY, "timeout: not done within 2 s"))]
     assert any(isinstance(d, Warn) and "1 of 2" in d.text for d in out)
     assert job.given_up
-    assert runner.busy == 2
+    assert len(runner.calls) == 2
     assert begun(runner.deliver([record(3)], 2.0)) == [], "no slot for it"
     assert [j.record.offset for j in begun(runner.ended(job, None, 60.0))] == [3]
-    assert runner.busy == 2
+    assert len(runner.calls) == 2
 
 
 def test_what_a_given_up_thread_says_late_is_dropped() -> None:
@@ -195,7 +195,7 @@ def test_what_a_given_up_thread_says_late_is_dropped() -> None:
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.tick(2.0)
     assert told(runner.ended(job, None, 9.0)) == []
-    assert runner.busy == 0
+    assert len(runner.calls) == 0
 
 
 def test_when_every_slot_is_given_up_nothing_more_is_asked_for() -> None:
@@ -215,7 +215,7 @@ def test_a_task_that_ignores_its_cancellation_is_given_up_later() -> None:
     assert runner.tick(2.0) == [Cancel(job)]
     assert told(runner.tick(2.0 + CANCEL_GRACE - 0.01)) == []
     assert outcomes(runner.tick(2.0 + CANCEL_GRACE)) == [(0, "retry")]
-    assert runner.busy == 1
+    assert len(runner.calls) == 1
     assert begun(runner.deliver([record(0)], 9.0)), "its queue is free, and there is another slot"
 
 
@@ -365,7 +365,7 @@ def test_half_open_another_groups_record_is_no_trial() -> None:
 
 def test_half_open_tries_one_record() -> None:
     runner = broken()
-    (job,) = (j for j in [*runner._running])
+    (job,) = (j for j in runner.calls)
     runner.ended(job, None, 1.0)
     assert runner.tick(15.0) == [HALF_OPEN, Resume(1)]
     out = runner.deliver([record(5), record(6)], 16.0)
@@ -420,7 +420,7 @@ def test_a_trial_that_goes_before_it_begins_is_followed_by_another(gone: str) ->
 
 def test_old_calls_say_nothing_about_the_trial() -> None:
     runner = broken()
-    (old,) = (job for job in [*runner._running])
+    (old,) = (job for job in runner.calls)
     runner.tick(15.0)
     (trial,) = begun(runner.deliver([record(5)], 16.0))
     assert [d for d in runner.ended(old, ValueError(), 16.0) if isinstance(d, Pause | Resume)] == []

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import CANCEL_GRACE, RunnerCore
-from holdfast.client.handlers.job import Cancel, Decision, Job, Leave, Pause, Warn
+from holdfast.client.handlers.job import Call, Cancel, Decision, Leave, Pause, Warn
 from holdfast.client.model.handler_errors import PayloadError, RecordTaken, RejectRecord
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import Outcome, Verdict
 from holdfast.errors import UnavailableError
 
 from .kit import begun, options, outcomes, record, told
@@ -30,7 +30,7 @@ def batches(decisions: list[Decision]) -> list[list[int]]:
     return [offsets(job) for job in begun(decisions)]
 
 
-def offsets(job: Job) -> list[int]:
+def offsets(job: Call) -> list[int]:
     return [each.record.offset for each in job.batch]
 
 
@@ -41,7 +41,7 @@ def test_what_is_here_is_a_batch() -> None:
     runner = core()
     out = runner.deliver(records(3), 0.0)
     assert batches(out) == [[0, 1, 2]]
-    assert (runner.busy, runner.waiting) == (1, 0)
+    assert (len(runner.calls), runner.waiting) == (1, 0)
     assert batches(runner.deliver(records(6, first=3), 0.0)) == []
     (job,) = begun(out)
     out = runner.ended(job, None, 0.0)
@@ -115,9 +115,9 @@ def test_a_record_that_failed_before_is_handed_over_alone() -> None:
 def test_room_counts_records_and_not_calls() -> None:
     runner = core(prefetch=10, concurrency=2)
     out = runner.deliver(records(10), 0.0)
-    assert (runner.busy, runner.waiting, runner.room) == (2, 2, 0)
+    assert (len(runner.calls), runner.waiting, runner.room) == (2, 2, 0)
     runner.ended(begun(out)[0], None, 0.0)
-    assert (runner.busy, runner.waiting, runner.room) == (2, 0, 4)
+    assert (len(runner.calls), runner.waiting, runner.room) == (2, 0, 4)
 
 
 # -- failures -------------------------------------------------------------------------------
@@ -162,7 +162,7 @@ def test_a_batch_that_fails_is_taken_apart_until_the_record_at_fault_is_alone(er
     ]
     fault = "reject" if isinstance(error, RejectRecord) else "retry"
     assert crash.told == [(n, fault if n == 5 else "ack") for n in range(9)]
-    assert (runner.busy, runner.waiting) == (0, 0)
+    assert (len(runner.calls), runner.waiting) == (0, 0)
 
 
 def test_in_order_what_is_behind_the_record_at_fault_is_handed_back() -> None:
@@ -172,7 +172,7 @@ def test_in_order_what_is_behind_the_record_at_fault_is_handed_back() -> None:
     assert crash.calls == [[0, 1, 2, 3, 4], [0, 1, 2], [0, 1], [2]]
     assert crash.told[:3] == [(0, "ack"), (1, "ack"), (2, "retry")]
     assert sorted(crash.told[3:]) == [(n, "release") for n in (3, 4, 5, 6)]
-    assert (runner.busy, runner.waiting) == (0, 0)
+    assert (len(runner.calls), runner.waiting) == (0, 0)
 
 
 def test_what_comes_meanwhile_waits_behind_the_halves() -> None:

@@ -11,7 +11,18 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.job import Begin, Cancel, Decision, Job, Leave, Pause, Resume, Settle, Warn
+from holdfast.client.handlers.job import (
+    Begin,
+    Call,
+    CallState,
+    Cancel,
+    Decision,
+    Leave,
+    Pause,
+    Resume,
+    Settle,
+    Warn,
+)
 from holdfast.client.model.handler_errors import ParkRecord, PayloadError, RejectRecord, RetryLater
 from holdfast.client.model.types import Record
 from holdfast.headers import REDRIVE_GROUP
@@ -57,7 +68,7 @@ class Machine(RuleBasedStateMachine):
         self.now = 0.0
         self.offset = 0
         self.open: list[Record] = []
-        self.calls: list[Job] = []
+        self.calls: list[Call] = []
         self.settled: list[Record] = []
         self.lost: list[Record] = []
         self.flowing = True
@@ -172,11 +183,13 @@ class Machine(RuleBasedStateMachine):
     def adds_up(self) -> None:
         if not hasattr(self, "core"):
             return
-        assert self.core.busy == len(self.calls) <= self.concurrency
+        assert len(self.core.calls) == len(self.calls) <= self.concurrency
         begun = [each.record for job in self.calls for each in job.batch]
         waiting = [r for r in self.open if not any(r is b for b in begun)]
         assert self.core.waiting == len(waiting)
-        given_up = [each.record for job in self.calls if job.told for each in job.batch]
+        given_up = [
+            each.record for job in self.calls if job.state is CallState.ABANDONED for each in job.batch
+        ]
         assert self.core.room == 50 - len(waiting) - len(begun) + len(given_up)
         due = self.core.batch_due
         assert due is None or due > self.now, "what has waited long enough has begun"

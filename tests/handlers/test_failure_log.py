@@ -19,6 +19,7 @@ from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler, subscriber
+from holdfast.client.model.events import Lost
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.types import Record
@@ -329,7 +330,7 @@ async def test_a_record_that_was_taken_away(start: Run, caplog: pytest.LogCaptur
     connection = FakeConnection([record(5)])
     runner = await start(decorate(handle), connection)
     await begun.wait()
-    runner.lost("orders", 0, 5)
+    runner.hear(Lost("orders", 0, 5))
     gate.set()
     await eventually(lambda: said(caplog), interval=0)
     assert said(caplog) == [
@@ -346,7 +347,7 @@ async def test_a_record_that_is_taken_away_just_before_its_call_is_not_begun(sta
     connection = FakeConnection([record(5), record(6)])
     runner = await start(decorate(handle), connection)
     await eventually(lambda: runner.busy, interval=0)
-    runner.lost("orders", 0, 5)
+    runner.hear(Lost("orders", 0, 5))
     await connection.until(1)
     assert begun == [6]
 
@@ -355,7 +356,7 @@ async def test_a_batch_of_which_one_was_taken_away(start: Run, caplog: pytest.Lo
     caplog.set_level(logging.INFO)
 
     async def handle(orders: list[dict[str, int]], records: list[Record]) -> None:
-        runner.lost("orders", 0, 0)
+        runner.hear(Lost("orders", 0, 0))
         raise UnavailableError("away")
 
     connection = FakeConnection([record(0), record(1, value=b"?"), record(2), record(3)])

@@ -25,6 +25,7 @@ from holdfast.client.handlers.host import HandlerHost, member_ids
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler, subscriber
+from holdfast.client.model.events import Lost, Revoking
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.types import Record
 from holdfast.errors import (
@@ -43,6 +44,10 @@ from .kit import FakeConnection, record, turns
 Run = Callable[..., Coroutine[Any, Any, Runner]]
 
 
+def in_tasks(runner):
+    return [call for call in runner._core.calls if call.task]
+
+
 class Order(msgspec.Struct):
     id: int
 
@@ -53,6 +58,7 @@ async def start() -> AsyncIterator[Run]:
     started: list[tuple[Runner, asyncio.Task[None]]] = []
 
     async def begin(handler: Handler[Any, Any], connection: FakeConnection, **given: Any) -> Runner:
+        connection.by_transaction = handler.options.semantics == "exactly_once"
         runner = Runner(handler, connection, **given)
         started.append((runner, asyncio.create_task(runner.run())))
         return runner
@@ -575,7 +581,7 @@ async def test_past_the_grace_calls_are_cancelled_and_released(start: Run) -> No
 
     connection = FakeConnection([record(1), record(2)])
     runner = await start(decorate(handle, concurrency=2), connection)
-    await eventually(lambda: len(runner._at) >= 2, interval=0)
+    await eventually(lambda: len(in_tasks(runner)) >= 2, interval=0)
     await finish(runner, 0.05)
     assert connection.outcomes == {1: "release", 2: "release"}
 
@@ -600,7 +606,7 @@ async def test_a_cancelled_runner_gives_everything_back() -> None:
     connection = FakeConnection([record(1), record(2), record(3)])
     runner = Runner(decorate(handle, concurrency=2), connection)
     task = asyncio.create_task(runner.run())
-    await eventually(lambda: len(runner._at) >= 2, interval=0)
+    await eventually(lambda: len(in_tasks(runner)) >= 2, interval=0)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
@@ -642,7 +648,7 @@ def test_a_program_that_ends_charges_nobody() -> None:
         connections.append(FakeConnection([record(1), record(2)]))
         runner = Runner(decorate(handle, concurrency=2), connections[0])
         running = asyncio.create_task(runner.run())
-        while len(runner._at) < 2:
+        while len(in_tasks(runner)) < 2:
             await asyncio.sleep(0)
         assert not running.done()
 
@@ -658,7 +664,7 @@ async def test_leaving_at_once(start: Run) -> None:
 
     connection = FakeConnection([record(1)])
     runner = await start(decorate(handle), connection)
-    await eventually(lambda: runner._core.busy, interval=0)
+    await eventually(lambda: runner.busy, interval=0)
     runner.abort()
     assert connection.outcomes == {1: "release"}
     gate.set()
@@ -669,7 +675,7 @@ async def test_a_hung_thread_keeps_nobody_waiting(start: Run) -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(lambda record: gate.wait(60)), connection)
     task = asyncio.create_task(runner.run())
-    await eventually(lambda: runner._core.busy, interval=0)
+    await eventually(lambda: runner.busy, interval=0)
     runner.abort()
     async with asyncio.timeout(10):
         await task
@@ -692,7 +698,7 @@ async def test_a_link_that_fails_ends_the_run() -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(handle), connection)
     task = asyncio.create_task(runner.run())
-    await eventually(lambda: runner._at, interval=0)
+    await eventually(lambda: in_tasks(runner), interval=0)
     connection.fail(UnknownTopicError("no topic orders"))
     with pytest.raises(UnknownTopicError):
         await task
@@ -876,10 +882,10 @@ async def test_lost_and_revoked_records(start: Run) -> None:
 
     connection = FakeConnection([record(1), record(2), record(3), record(4, partition=1)])
     runner = await start(decorate(handle, prefetch=10), connection)
-    await eventually(lambda: runner._at, interval=0)
-    runner.lost("orders", 0, 1)
-    runner.lost("orders", 0, 2)
-    runner.revoke("orders", 0)
+    await eventually(lambda: in_tasks(runner), interval=0)
+    runner.hear(Lost("orders", 0, 1))
+    runner.hear(Lost("orders", 0, 2))
+    runner.hear(Revoking((("orders", 0),), 0.0))
     assert connection.outcomes == {3: "release"}
     gate.set()
     await connection.until(2)

@@ -11,6 +11,7 @@ from holdfast import Record, subscriber
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.solo import PATIENCE, Process
 from holdfast.client.model.delivery import Delivery
+from holdfast.client.model.events import Lost
 from holdfast.errors import DeadlineExceededError
 from holdfast.testing.clock import VirtualClock
 from tests.support.waiting import eventually
@@ -152,7 +153,7 @@ async def test_a_suspect_that_is_taken_back_frees_the_process(worker):
     other.deliver(suspect(100))
     await worker.advance(1)
     quick.deliver(record(0))
-    list(worker.runners)[2].lost("orders", 0, 100)
+    list(worker.runners)[2].hear(Lost("orders", 0, 100))
     await worker.advance()
     assert (list(worker.began), other.extended) == ([1, 0], [])
 
@@ -169,7 +170,7 @@ async def test_a_suspect_that_hangs_frees_the_process_when_its_lease_is_over(wor
     if how == "max_lease":
         other.is_overdue = lambda record: True
     else:
-        list(worker.runners)[1].lost("orders", 0, 100)
+        list(worker.runners)[1].hear(Lost("orders", 0, 100))
     await worker.advance(PATIENCE)
     assert list(worker.began) == [100, 0]
 

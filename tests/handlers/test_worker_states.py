@@ -12,6 +12,7 @@ from holdfast.client.handlers import calls, core, hooks, host, loop_watch
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.starting import Starter
+from holdfast.client.model.events import Assigned, Welcomed
 from holdfast.errors import NoLeaderError, UnauthenticatedError
 from holdfast.testing.clock import VirtualClock
 from tests.support.waiting import eventually
@@ -41,7 +42,7 @@ class Worker(HandlerHost):
         task = asyncio.create_task(self.run(grace=0, signals=False))
         await turns()
         for runner in self._runners if joins else ():
-            runner.welcomed()
+            runner.hear(Welcomed("member", ""))
         try:
             yield self
         finally:
@@ -77,7 +78,7 @@ async def test_a_worker_starts_waits_for_its_group_works_and_stops(monkeypatch):
     async with worker.running(joins=False):
         assert str(worker.status).endswith("idle: it is not in its group idle")
         assert worker.status.state is WAITING
-        worker.last.welcomed()
+        worker.last.hear(Welcomed("member", ""))
         assert worker.status.state is WORKING
         worker.stop(30)
         assert worker.status.state is STOPPING
@@ -159,7 +160,7 @@ async def test_a_worker_waits_for_an_on_assigned_that_fails_or_takes_long(fails)
         await repaired.wait()
 
     async with Worker(idle, on_assigned=load).running() as worker:
-        worker.last.assigned({("orders", 0): 1})
+        worker.last.hear(Assigned(0, {}, {("orders", 0): 1}))
         assert await worker.state_after(0) is (WAITING if fails else WORKING)
         assert await worker.state_after(0 if fails else hooks._LONG) is WAITING
         repaired.set()
@@ -169,7 +170,7 @@ async def test_a_worker_waits_for_an_on_assigned_that_fails_or_takes_long(fails)
 async def test_hooks_that_hang_in_all_their_threads_make_the_worker_stuck(over):
     async with Worker(idle, on_assigned=lambda _: over.wait(), timeout=1).running() as worker:
         for count in range(1, calls._THREADS + 1):
-            worker.last.assigned({("orders", number): 1 for number in range(count)})
+            worker.last.hear(Assigned(0, {}, {("orders", number): 1 for number in range(count)}))
         assert await worker.state_after(0) is WORKING
         assert await worker.state_after(1) is STUCK
 

@@ -10,6 +10,7 @@ from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.group_stream import GroupStream
+from holdfast.client.consuming.link import OnRefusal
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.including import handlers_in
@@ -167,6 +168,7 @@ class MemberCalls(Calls):
         give_up_after: float | None = None,
         queues: bool = False,
         on_event: Callable[[SubscriptionEvent], None] | None,
+        on_refusal: OnRefusal | None = None,
         **hello: Any,
     ) -> Membership:
         link = GroupStream(
@@ -176,6 +178,7 @@ class MemberCalls(Calls):
             give_up_after=give_up_after,
             timeout=min(self.options.timeout, self.options.delivery_timeout),
             on_event=on_event,
+            on_refusal=on_refusal,
             queues=queues,
         )
         return Membership(link, self._subscriptions.discard).handle_among(self._subscriptions)

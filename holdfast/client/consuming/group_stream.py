@@ -45,7 +45,13 @@ class GroupStream(Link):
     """
 
     def __init__(self, *given: Any, give_up_after: float | None, **named: Any) -> None:
-        super().__init__(*given, **named)
+        metrics = client_metrics()
+
+        def count(topic: str, records: int) -> None:
+            if metrics is not None:
+                metrics.received(topic, self.core.hello.group, self._server, records)
+
+        super().__init__(*given, **named, count=None if metrics is None else count)
         self._give_up_after = give_up_after
         self._first_protocol = FirstProtocol()
         #: The times at which the broker was last heard and written to, and at which the event loop last ran.
@@ -54,9 +60,6 @@ class GroupStream(Link):
         self._server, self._term = "", 0
         self._flush = asyncio.Event()
         self._flush_alarm = Alarm(self._flush.set)
-        if (metrics := client_metrics()) is not None:
-            group = self.core.hello.group
-            self.core.count = lambda topic, count: metrics.received(topic, group, self._server, count)
 
     def start(self, each_second: Callable[[float], None]) -> None:
         """Start the task that connects."""
@@ -70,9 +73,9 @@ class GroupStream(Link):
         if self.speaks_first_protocol or self.closed:
             return
         until = self.loop.time() + self.timeout
-        self.core.phase = max(self.core.phase, Phase.WAITS_TO_LEAVE)
+        self.core.advance(Phase.WAITS_TO_LEAVE)
         async with self.connection.leaving.slot(self.timeout / 2 if in_turn else 0):
-            self.core.phase = Phase.LEAVING
+            self.core.advance(Phase.LEAVING)
             self._flush.set()
             await asyncio.wait([self._runner], timeout=until - self.loop.time())
 

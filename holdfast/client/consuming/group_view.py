@@ -18,6 +18,7 @@ class GroupView:
     session: str = ""
     #: Transactions settle the records instead of acks.
     by_transaction: bool = False
+    is_ordered_by_key: bool = False
     selects_copies: bool = False
     heartbeat_s: float = 1.0
     #: The group's limit on a lease's age. With 0, no record is ever overdue.

@@ -8,21 +8,12 @@ from itertools import groupby, repeat
 from operator import countOf, itemgetter
 from typing import NamedTuple
 
-from holdfast.client.consuming.record_states import (
-    RELEASE,
-    Hold,
-    Nack,
-    Outcome,
-    Partition,
-    Place,
-    Standing,
-    State,
-    Ticket,
-)
+from holdfast.client.consuming.record_states import Hold, Partition, Place, Standing, State, Ticket
 from holdfast.client.consuming.settles import Settles
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.events import Lost
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import ACK, RELEASE, Verdict
 from holdfast.common.offset_runs import offsets_of, runs_of
 from holdfast.errors import LeaseExpiredError
 from holdfast.v1 import bus_pb2
@@ -195,7 +186,7 @@ class InFlightRecords:
         for number in settled.also[:]:
             reports += self.settles.unanswered.pop(number, ())
         for report in reports:
-            partition = self.slots.get(report.slot) if report.outcome else None
+            partition = self.slots.get(report.slot) if report.verdict is not ACK else None
             if partition is not None and partition.failed.get(report.offsets[0]) is report:
                 del partition.failed[report.offsets[0]]
         if not settled.refusals:
@@ -205,8 +196,8 @@ class InFlightRecords:
             if partition is None or refusal.error.reason != LeaseExpiredError.reason:
                 continue
             refused = range(refusal.first_offset, refusal.last_offset + 1)
-            for _, slot, ticket, offsets, outcome in reports:
-                if slot == refusal.slot and outcome is None and ticket.number > self._reassigned_at:
+            for _, slot, ticket, offsets, verdict in reports:
+                if slot == refusal.slot and verdict is ACK and ticket.number > self._reassigned_at:
                     self._note_late(partition, ticket, [at for at in offsets if at in refused])
             if len(partition.records) > MAX_LATE + self.open:
                 self._lose(partition, (State.LATE,))
@@ -251,7 +242,7 @@ class InFlightRecords:
         nacks, dropped = [], []
         for offset, hold in list(partition.records.items()):
             # Such a record would be released instead of acked, when later ones have overtaken it already.
-            comes_again = self.in_order and not hold.outcome and partition.predates_seek(hold.ticket)
+            comes_again = self.in_order and hold.verdict is ACK and partition.predates_seek(hold.ticket)
             if hold.state is _CLAIMED and offset in granted and not comes_again:
                 partition.records[offset] = Hold(_BEGUN, hold.ticket, hold.since)
                 self.open += 1
@@ -261,11 +252,11 @@ class InFlightRecords:
                     self._tell(Lost(*partition.place, offset))
                 if offset in granted and (comes_again or hold.state is State.DROPPED):
                     dropped.append((hold.ticket, offset))
-                elif offset in granted and hold.outcome:
-                    nacks.append((hold.ticket, offset, hold.outcome))
+                elif offset in granted and hold.verdict is not ACK:
+                    nacks.append((hold.ticket, offset, hold.verdict))
                 elif offset in granted:
                     self.settles.ack(partition, hold.ticket, (offset,))
-                elif hold.state is State.DECIDED and not hold.outcome:
+                elif hold.state is State.DECIDED and hold.verdict is ACK:
                     self._note_late(partition, hold.ticket, (offset,))
         for ticket, offset, nack in nacks:
             self._nack(partition, ticket, offset, nack)
@@ -285,9 +276,9 @@ class InFlightRecords:
                     self.open -= 1
                 hold.ticket.lease = 0
         self.slots.clear()
-        for place, _, ticket, offsets, outcome in self.settles.withdraw():
+        for place, _, ticket, offsets, verdict in self.settles.withdraw():
             records = self.partitions.setdefault(place, Partition(place)).records
-            decided, ticket.lease = Hold(State.DECIDED, ticket, ticket.number, outcome), 0
+            decided, ticket.lease = Hold(State.DECIDED, ticket, ticket.number, verdict), 0
             for offset in offsets:
                 if records.get(offset, decided).ticket.number <= ticket.number:
                     records[offset] = decided
@@ -349,21 +340,21 @@ class InFlightRecords:
             self._tell(Refused(record[:2], record.offset, record.offset, standing))
         return standing in _REPORTED
 
-    def report(self, record: Record, outcome: Outcome) -> bool:
+    def report(self, record: Record, verdict: Verdict) -> bool:
         """Take a record's outcome; return False if that changes nothing."""
         standing, partition, hold = self.judge(record)
         if not self._accepts(record, standing) or partition is None or hold is None:
             return False
-        if outcome is None:
+        if verdict is ACK:
             self._ack(partition, hold, [record[2]])
         elif hold.state is _CLAIMED:
-            partition.records[record.offset] = Hold(State.DECIDED, hold.ticket, hold.since, outcome)
+            partition.records[record.offset] = Hold(State.DECIDED, hold.ticket, hold.since, verdict)
             for offset, later in partition.records.items() if self.in_order else ():
                 if offset > record.offset and later.state is _CLAIMED:
                     partition.records[offset] = Hold(State.DROPPED, later.ticket, later.since)
                     self._tell(Lost(*partition.place, offset))
         elif hold.state in _OPEN:
-            self._nack(partition, self._remove(partition, record.offset).ticket, record.offset, outcome)
+            self._nack(partition, self._remove(partition, record.offset).ticket, record.offset, verdict)
         return hold.state is not _UNCLAIMED
 
     def _ack(self, partition: Partition, hold: Hold, offsets: list[int]) -> None:
@@ -379,7 +370,7 @@ class InFlightRecords:
             self.open -= count
             self.settles.ack(partition, hold.ticket, offsets if count == len(offsets) else set(offsets))
 
-    def _nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Nack) -> None:
+    def _nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Verdict) -> None:
         report = self.settles.nack(partition, ticket, offset, nack)
         if self.in_order:
             self._lose(partition, _OPEN, offset + 1)
@@ -398,7 +389,7 @@ class InFlightRecords:
                     self._ack(partition, hold, offsets)
                     continue
             for record in some:
-                self.report(record, None)
+                self.report(record, ACK)
 
     def ack_through(self, record: Record) -> int:
         """Acknowledge a partition's records up to and including this one; return their number.

@@ -27,8 +27,11 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
 
-#: Removes the cause of a refused join, and returns the definition to join with next, or else None.
-OnRefusal: TypeAlias = Callable[[Connection, HoldfastError], Awaitable[bus_pb2.GroupDefinition | None]]
+#: Removes the cause of a refused join, and returns the definition to join with next, or else None. The
+#: second value says that this join must not create the group.
+OnRefusal: TypeAlias = Callable[
+    [Connection, HoldfastError], Awaitable[tuple[bus_pb2.GroupDefinition | None, bool]]
+]
 
 
 class Link(ABC):
@@ -36,6 +39,8 @@ class Link(ABC):
 
     Args:
         timeout: the seconds to wait for brokers, in one search for the leader or for confirmations.
+        on_refusal: is called when brokers refuse the member before its first welcome.
+        count: see ``MemberCore``.
     """
 
     #: The leader runs release 0.1, which has no leases.
@@ -50,15 +55,18 @@ class Link(ABC):
         queues: bool = False,
         timeout: float,
         on_event: Callable[[SubscriptionEvent], object] | None,
+        on_refusal: OnRefusal | None = None,
+        count: Callable[[str, int], None] | None = None,
     ) -> None:
         self.connection = connection
         wall_us, checks = connection.effects.wall_us, connection.effects.checks_leases
         self.core = MemberCore(
-            hello, wall_us, max_in_flight=max_in_flight, queues=queues, checks_leases=checks
+            hello, wall_us, max_in_flight=max_in_flight, queues=queues, checks_leases=checks, count=count
         )
         self.loop = asyncio.get_running_loop()
         self.timeout = timeout
         self._on_event = on_event
+        self._on_refusal = on_refusal
         #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
         self.history_changes = connection.history.changes
         #: This error is set if a restore of the cluster dropped outcomes. The next ``settled()`` raises it.
@@ -165,34 +173,34 @@ class Link(ABC):
     async def until_confirmed(self, timeout: float | None) -> None:
         """Wait until the broker has answered all outcomes. Raises the errors of ``Membership.settled``."""
         self.flush_now()
-        self.core.awaiting += 1
         try:
-            async with asyncio.timeout(timeout):
-                while self.core.records.unconfirmed:
-                    if self.failure is not None:
-                        raise self.failure
-                    if self.closed:
-                        raise ClosedError("the membership has been closed")
-                    self._progress.clear()
-                    await self._progress.wait()
+            with self.core.awaiting():
+                async with asyncio.timeout(timeout):
+                    while self.core.records.unconfirmed:
+                        if self.failure is not None:
+                            raise self.failure
+                        if self.closed:
+                            raise ClosedError("the membership has been closed")
+                        self._progress.clear()
+                        await self._progress.wait()
         except TimeoutError:
             raise DeadlineExceededError("acks and nacks did not become durable in time") from None
-        finally:
-            self.core.awaiting -= 1
         self.carry_out()
 
     @property
     def may_recover(self) -> bool:
         """Tell whether ``recover`` can do anything about a refusal."""
-        return self.core.owner.on_refusal is not None and self.core.view.definition is None
+        return self._on_refusal is not None and self.core.view.definition is None
 
     async def recover(self, error: HoldfastError) -> bool:
         """Try to remove the cause of an error that is not retriable, and tell whether to connect again."""
-        if not self.may_recover:
+        if self._on_refusal is None or not self.may_recover:
             return False
-        self.core.asks_for = self.core.asks_for or self.core.hello.definition
-        self.core.asks_for = await self.core.owner.on_refusal(self.connection, error)
-        return self.core.asks_for is not None
+        core = self.core
+        core.ask_for(core.asks_for or core.hello.definition, must_exist=core.hello.must_exist)
+        definition, must_exist = await self._on_refusal(self.connection, error)
+        core.ask_for(definition, must_exist=must_exist)
+        return definition is not None
 
     def end(self, failure: HoldfastError | None = None) -> None:
         """Mark the member as failed, or else as closed, and wake the tasks that wait for it."""

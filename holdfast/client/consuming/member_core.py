@@ -2,6 +2,7 @@
 
 The broker's messages and the application's calls go in. Requests for the broker come out of ``greeting``,
 ``requests`` and ``heartbeat``, and everything else out of ``decisions``. A ``Link`` carries both out.
+Other code reads the member's fields, but changes them only through its methods.
 """
 
 from __future__ import annotations
@@ -10,20 +11,22 @@ import logging
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from enum import IntEnum, auto
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import NamedTuple, Protocol
 
 from holdfast.client.consuming.credits import Credits
 from holdfast.client.consuming.delivered import Delivered, from_sparse, from_stored
-from holdfast.client.consuming.deliveries import break_run
+from holdfast.client.consuming.deliveries import break_run, is_behind_break
 from holdfast.client.consuming.group_view import GroupView
 from holdfast.client.consuming.in_flight import InFlightRecords, Refused
 from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
-from holdfast.client.consuming.record_states import RELEASE, Hold, Nack, Partition
+from holdfast.client.consuming.record_states import Hold, Obstacle, Partition
 from holdfast.client.model import events
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import RELEASE, Verdict
 from holdfast.client.transport.failures import from_result
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.v1 import bus_pb2
@@ -72,6 +75,14 @@ class Warn(NamedTuple):
     repeats: bool = True
 
 
+class Reader(Protocol):
+    """Iterates over records, and may have each one acknowledged when it asks for the next."""
+
+    auto_ack: bool
+
+    def ack(self, record: Record) -> object: ...
+
+
 Decision = Signal | Warn | Refused | events.SubscriptionEvent
 
 
@@ -83,6 +94,7 @@ class MemberCore:
         max_in_flight: the maximum number of delivered records that are not settled.
         queues: the application takes records long before it works on them.
         checks_leases: begin records only while the leader confirms the leases.
+        count: is told the topic and the number of all records that arrive.
     """
 
     def __init__(
@@ -93,22 +105,22 @@ class MemberCore:
         max_in_flight: int,
         queues: bool = False,
         checks_leases: bool = True,
+        count: Callable[[str, int], None] | None = None,
     ) -> None:
         self.hello = hello
         #: After a refused join and until the welcome, the member asks for this definition.
         self.asks_for: bus_pb2.GroupDefinition | None = None
-        #: Delivered records name this ``Membership`` as their subscription.
-        self.owner: Any = None
-        #: This function is told the topic and the number of all records that arrive.
-        self.count: Callable[[str, int], None] | None = None
+        self._subscription: object = None
+        self._count = count
         self.decisions: deque[Decision] = deque()
         self.phase = Phase.ACTIVE
         self.view = GroupView()
         self.credits = Credits(max_in_flight, 0 if queues else hello.prefetch_bytes)
         self.leases = LeaseClock(wall_us)
         self._checks_leases = checks_leases
-        #: The application appends its acks here, and ``records`` applies them.
-        self.acks: list[Record] = []
+        self._acks: list[Record] = []
+        #: Takes an ack without a call of Python code. ``records`` applies it.
+        self.ack = self._acks.append
         self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=not hello.plain)
         #: The buffered records, each with the states WAITING and BEGUN of their delivery.
         self.queue: deque[tuple[Partition, Hold, Hold, Delivered]] = deque()
@@ -120,7 +132,7 @@ class MemberCore:
         #: The slots to name in the next LetGo.
         self._going: list[int] = []
         #: The number of callers that wait for outcomes to become durable.
-        self.awaiting = 0
+        self._awaiting = 0
         #: The last Settle had ``may_wait`` set, which allows the broker to delay storing it.
         self._said_may_wait = False
         self._last_settle_at = self._last_heartbeat_at = -math.inf
@@ -129,8 +141,9 @@ class MemberCore:
     @property
     def records(self) -> InFlightRecords:
         """Return the in-flight records after applying the pending acks, which is 3 times faster in bulk."""
-        if self.acks:
-            acks, self.acks = self.acks, []
+        if self._acks:
+            acks = self._acks[:]
+            self._acks.clear()
             self._records.ack_all(acks)
         return self._records
 
@@ -140,6 +153,20 @@ class MemberCore:
         return self._kept is None
 
     # -- from the application -----------------------------------------------------------
+
+    def deliver_as(self, subscription: object) -> None:
+        """Name the object that delivered records show as their ``subscription``."""
+        self._subscription = subscription
+
+    def obstacle(self, record: Record) -> Obstacle | None:
+        """Return why work on a taken record may not begin now, or None if it may. Any thread may ask."""
+        if not self.leases.is_valid():
+            return Obstacle.UNCONFIRMED
+        if self.view.max_lease_ms and self.is_overdue(record):
+            return Obstacle.OVERDUE
+        if self.view.is_ordered_by_key and is_behind_break(record):
+            return Obstacle.OUT_OF_ORDER
+        return None
 
     @property
     def takes_in_bulk(self) -> bool:
@@ -182,9 +209,9 @@ class MemberCore:
         record = self.take_one()
         return [] if record is None else [record]
 
-    def iterate(self) -> Iterator[Record]:
+    def iterate(self, reader: Reader) -> Iterator[Record]:
         """Take buffered records one by one, without the calls of ``take_one``, while ``takes_in_bulk``."""
-        queue, may_begin, owner, credits = self.queue, self.leases.is_valid, self.owner, self.credits
+        queue, may_begin, credits = self.queue, self.leases.is_valid, self.credits
         while queue and may_begin() and self.takes_in_bulk and not self.records.settled_before:
             partition, waiting, begun, delivered = front = queue[0]
             at, held = self._at, partition.records
@@ -196,8 +223,8 @@ class MemberCore:
                 elif not self.records.begin(partition, offset, begun):
                     continue
                 yield record
-                if owner.auto_ack:
-                    owner.ack(record)
+                if reader.auto_ack:
+                    reader.ack(record)
                 if self._at != at or queue[0] is not front or credits.limit is not None or not may_begin():
                     break  # Another task took records, the connection broke, or the process paused.
             else:
@@ -216,14 +243,39 @@ class MemberCore:
         self.decisions.append(Warn(text))
         self.nack(record, RELEASE)
 
-    def nack(self, record: Record, nack: Nack) -> None:
+    def nack(self, record: Record, verdict: Verdict) -> None:
         """Take an outcome that is not an ack."""
         break_run(record)
         if self.records.settled_before:
             error = FailedPreconditionError("records of an at-most-once group are settled before they come")
             self.decisions.append(events.AckRefused(*record[:3], record.offset, error))
-        elif self.records.report(record, nack):
+        elif self.records.report(record, verdict):
             self.decisions.append(Signal.FLUSH_SOON)
+
+    def pause(self, *, breaker: bool) -> None:
+        """Stop deliveries until ``resume``."""
+        if not self.credits.paused:
+            self.credits.paused, self.credits.breaker = True, breaker
+            self.decisions.append(Signal.FLUSH_NOW)
+
+    def resume(self, limit: int | None) -> None:
+        """Resume deliveries, of at most ``limit`` records if there is a limit."""
+        self.credits.limit, self.credits.paused = limit, False
+        self.decisions.append(Signal.FLUSH_NOW)
+
+    def set_max_in_flight(self, count: int) -> None:
+        """Change the number of records that the member may hold."""
+        self.credits.max_in_flight = count
+        self.decisions.append(Signal.FLUSH_NOW)
+
+    @contextmanager
+    def awaiting(self) -> Iterator[None]:
+        """Note that a caller waits for the outcomes to become durable, so that none is delayed."""
+        self._awaiting += 1
+        try:
+            yield
+        finally:
+            self._awaiting -= 1
 
     def let_go(self, topic: str, partition: int) -> None:
         """Allow the handover of a partition that is being revoked."""
@@ -249,11 +301,15 @@ class MemberCore:
 
     def end(self) -> None:
         """Give back the buffered records, and from now on those that arrive, which must not overtake them."""
-        self.phase = max(self.phase, Phase.ENDING)
+        self.advance(Phase.ENDING)
         if self.hello.plain:
             self.clear_queue()  # The broker takes them back at the end of the stream.
         else:
             self.release_waiting()
+
+    def advance(self, phase: Phase) -> None:
+        """Go on to a phase of closing, unless the member is past it."""
+        self.phase = max(self.phase, phase)
 
     def clear_queue(self) -> None:
         """Drop the buffered records."""
@@ -265,7 +321,7 @@ class MemberCore:
     def collects_until(self, now: float) -> float | None:
         """Return the end of the broker's ack interval, if the pending requests can wait for it."""
         until = self._last_settle_at + self.view.ack_interval
-        return until if now < until and not (self.awaiting or self._records.settles.urgent) else None
+        return until if now < until and not (self._awaiting or self._records.settles.urgent) else None
 
     def linger(self) -> float:
         """Return the seconds for which the pending requests wait to be batched, outside an ack interval."""
@@ -296,13 +352,13 @@ class MemberCore:
         """Yield the pending requests, building each kind only after the one before it has been sent."""
         records = self.records
         settles = records.collect(
-            even_empty=self.awaiting > 0 and self._said_may_wait and records.unconfirmed
+            even_empty=self._awaiting > 0 and self._said_may_wait and records.unconfirmed
         )
         if settles:
             settles[-1].credits = self.credits.grant(records)
             self._last_settle_at = now
         for message in settles:
-            message.may_wait = self._said_may_wait = not self.awaiting
+            message.may_wait = self._said_may_wait = not self._awaiting
             yield bus_pb2.SubscribeRequest(settle=message)
         if self._going:
             going, self._going = self._going, []
@@ -361,6 +417,10 @@ class MemberCore:
             self.decisions.append(events.ReplayOffered(offer.name, offer.id, offer.rate))
         return kind
 
+    def ask_for(self, definition: bus_pb2.GroupDefinition | None, *, must_exist: bool) -> None:
+        """Set the definition to join with after a refusal, and whether that join may create the group."""
+        self.asks_for, self.hello.must_exist = definition, must_exist
+
     def disconnected(self) -> None:
         """Note that the connection has ended."""
         self._going, self._kept, self.view.session = [], [], ""
@@ -388,6 +448,7 @@ class MemberCore:
         )
         view.heartbeat_s = welcome.heartbeat_ms / 1000
         view.by_transaction = definition.semantics == bus_pb2.SEMANTICS_EXACTLY_ONCE
+        view.is_ordered_by_key = definition.ordering == bus_pb2.ORDERING_KEY
         records.in_order = definition.ordering == bus_pb2.ORDERING_PARTITION
         once = definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
         if records.settled_before != once:  # Semantics never change, so this is a new group.
@@ -460,7 +521,7 @@ class MemberCore:
             self._confirmed(delivery.settled)
         records = self.records
         waiting, begun = records.number(delivery.lease)
-        source = Delivery(self.owner, records, waiting.ticket.number, self.leases.sent_us())
+        source = Delivery(self._subscription, records, waiting.ticket.number, self.leases.sent_us())
         source.has_backlog, source.is_suspect = delivery.has_backlog, delivery.is_suspect
         source.follows_loss = delivery.follows_loss
         parts = []
@@ -488,8 +549,8 @@ class MemberCore:
 
     def _enqueue(self, slot: int, waiting: Hold, begun: Hold, delivered: Delivered) -> None:
         self.credits.granted = max(0, self.credits.granted - len(delivered.offsets))
-        if self.count is not None:
-            self.count(delivered.topic, len(delivered.offsets))
+        if self._count is not None:
+            self._count(delivered.topic, len(delivered.offsets))
         waiting.ticket.append_times.append(delivered.append_times)
         if (partition := self._records.deliver(slot, waiting, delivered.offsets)) is None:
             self.decisions.append(Signal.FLUSH_SOON)

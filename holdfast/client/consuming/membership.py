@@ -9,14 +9,16 @@ from types import TracebackType
 from typing import Self
 
 from holdfast.client.consuming.iterators import Chained
-from holdfast.client.consuming.link import Link, OnRefusal
+from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.member_core import Phase
 from holdfast.client.consuming.readers import Readers
-from holdfast.client.consuming.record_states import RELEASE, Nack, Standing
+from holdfast.client.consuming.record_states import Standing
+from holdfast.client.consuming.settles import milliseconds
 from holdfast.client.model.handler_errors import MAX_DELAY
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count, check_least
 from holdfast.client.model.times import Duration, seconds_of, to_seconds
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import ACK, RELEASE, Outcome, Verdict
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.errors import HoldfastError, InvalidArgumentError, TransactionRequiredError
 from holdfast.v1 import bus_pb2
@@ -46,14 +48,14 @@ class Membership:
     def __init__(self, link: Link, on_end: Callable[[Membership], None] = lambda _: None) -> None:
         self.link, self._core = link, link.core
         self.may_begin = link.core.leases.is_valid
+        self.obstacle = link.core.obstacle
         #: Iterating acknowledges each record when the next one is asked for.
         self.auto_ack = False
-        #: This function is called when brokers refuse the member before its first welcome.
-        self.on_refusal: OnRefusal | None = None
         self._on_end = on_end
         self.readers = Readers()
         #: The real member object, even if ``self`` is the application's handle (see ``readers.py``).
-        self._itself = link.core.owner = self
+        self._itself = self
+        link.core.deliver_as(self)
         self._unread_leave: asyncio.Task[None] | None = None
         link.start(self._check_readers)
 
@@ -171,7 +173,7 @@ class Membership:
         core = self._core
         if not ((core.queue and self.may_begin()) or await self.link.more()):
             return None
-        return core.iterate() if core.takes_in_bulk and not self.settled_before else self._one_by_one()
+        return core.iterate(self) if core.takes_in_bulk and not self.settled_before else self._one_by_one()
 
     def _one_by_one(self) -> Iterator[Record]:
         while (record := self.take_one()) is not None:
@@ -229,7 +231,7 @@ class Membership:
         # This method runs for every record, so cheap tests guard its calls.
         if self._core.view.by_transaction:
             self.check_ack()
-        self._core.acks.append(record)
+        self._core.ack(record)
         if not self.link.flush_planned:
             self.link.flush_soon()
         return NOTHING
@@ -254,31 +256,38 @@ class Membership:
     def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Report a failed attempt, so that the record is retried or given up. See ``Record.nack``."""
         check_said(delay, error)
-        return self._nack(record, Nack(bus_pb2.NACK_KIND_RETRY, _milliseconds(delay), error))
+        return self.settle(record, Verdict(Outcome.RETRY, error, delay))
 
     def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Set a record aside without charging an attempt. See ``Record.park``."""
         check_said(delay, error)
-        return self._nack(record, Nack(bus_pb2.NACK_KIND_PARK, _milliseconds(delay), error))
+        return self.settle(record, Verdict(Outcome.PARK, error, delay))
 
     def reject(self, record: Record, error: str = "") -> Awaitable[None]:
         """Give a record up without further attempts. See ``Record.reject``."""
         check_said(None, error)
-        return self._nack(record, Nack(bus_pb2.NACK_KIND_REJECT, None, error))
+        return self.settle(record, Verdict(Outcome.REJECT, error))
 
     def release(self, record: Record) -> Awaitable[None]:
         """Give a record back without charging an attempt. See ``Record.release``."""
-        return self._nack(record, RELEASE)
+        return self.settle(record, RELEASE)
 
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """Extend a record's lease to ``seconds`` from now. See ``Record.extend``."""
         check_said(seconds, field="seconds")
-        by_ms = _milliseconds(seconds) or 0
+        by_ms = milliseconds(seconds) or 0
         return self._after(not self.is_outdated(record) and self._core.records.extend(record, by_ms))
 
-    def _nack(self, record: Record, nack: Nack) -> Awaitable[None]:
-        self._core.nack(record, nack)
-        return self._after(is_due=False)
+    def settle(self, record: Record, verdict: Verdict) -> Awaitable[None]:
+        """Report any outcome. In an exactly-once group an ack does nothing, because a commit has settled."""
+        if verdict is not ACK and verdict.outcome is not Outcome.ACK:
+            self._core.nack(record, verdict)
+            self.link.carry_out()
+        elif not self._core.view.by_transaction:
+            self._core.ack(record)
+            if not self.link.flush_planned:
+                self.link.flush_soon()
+        return NOTHING
 
     def _after(self, is_due: bool) -> Awaitable[None]:
         """Carry out what a call has led to, and plan a flush if the call has left something to send."""
@@ -309,20 +318,19 @@ class Membership:
         Args:
             breaker: the group's diagnosis names an open circuit breaker as the reason.
         """
-        if not self._core.credits.paused:
-            self._core.credits.paused, self._core.credits.breaker = True, breaker
-            self.link.flush_now()
+        self._core.pause(breaker=breaker)
+        self.link.carry_out()
 
     def resume(self, limit: int | None = None) -> None:
         """Resume deliveries; with a ``limit``, ask for only that many records until the next call."""
-        self._core.credits.limit, self._core.credits.paused = limit, False
-        self.link.flush_now()
+        self._core.resume(limit)
+        self.link.carry_out()
 
     def set_max_in_flight(self, count: int) -> None:
         """Change the ``max_in_flight`` of ``join``. Records that were already requested still arrive."""
         check_count(count, "max_in_flight", MAX_IN_FLIGHT)
-        self._core.credits.max_in_flight = count
-        self.link.flush_now()
+        self._core.set_max_in_flight(count)
+        self.link.carry_out()
 
     def let_go(self, topic: str, partition: int) -> None:
         """Allow the handover of a partition that is being revoked, if the member joined with ``lets_go``."""
@@ -403,7 +411,3 @@ def check_said(seconds: Duration | None, error: str = "", *, field: str = "delay
         raise InvalidArgumentError(
             f"error must be text, not {type(error).__name__}: give str(error)", metadata={"field": "error"}
         )
-
-
-def _milliseconds(seconds: Duration | None) -> int | None:
-    return None if seconds is None else round(max(seconds_of(seconds, "delay"), 0.0) * 1000)

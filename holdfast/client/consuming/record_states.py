@@ -15,9 +15,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import NamedTuple
 
-from holdfast.v1 import bus_pb2
+from holdfast.client.model.verdict import ACK, Verdict
 
 #: (topic, partition)
 Place = tuple[str, int]
@@ -56,18 +55,12 @@ class Standing(Enum):
     BEFORE_RESTORE = auto()
 
 
-class Nack(NamedTuple):
-    """Holds an outcome that is not an ack."""
+class Obstacle(Enum):
+    """Says why work on a record that the application has taken may not begin, in words for a log line."""
 
-    kind: bus_pb2.NackKind
-    delay_ms: int | None = None
-    error: str = ""
-
-
-RELEASE = Nack(bus_pb2.NACK_KIND_RELEASE)
-
-#: A record's outcome. None means an ack.
-Outcome = Nack | None
+    UNCONFIRMED = "is not begun until the leader confirms its lease"
+    OVERDUE = "is given back, because it has waited here for the group's max_lease"
+    OUT_OF_ORDER = "is given back, because an earlier record of its key has to come first"
 
 
 @dataclass(slots=True, eq=False)
@@ -88,7 +81,8 @@ class Hold:
     ticket: Ticket
     #: An outcome counts if its delivery has this number or a later one.
     since: int
-    outcome: Outcome = None
+    #: The outcome of a record that is DECIDED.
+    verdict: Verdict = ACK
 
 
 @dataclass(slots=True, eq=False)

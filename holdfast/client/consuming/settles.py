@@ -7,8 +7,10 @@ from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
 
-from holdfast.client.consuming.record_states import Nack, Outcome, Partition, Place, Ticket
+from holdfast.client.consuming.record_states import Partition, Place, Ticket
 from holdfast.client.model.error_text import traceback_of
+from holdfast.client.model.times import Duration, seconds_of
+from holdfast.client.model.verdict import ACK, Outcome, Verdict
 from holdfast.common.offset_runs import runs_of
 from holdfast.v1 import bus_pb2
 
@@ -19,6 +21,12 @@ MAX_ERROR_BYTES = 200
 #: The maximum of acks and offset runs in one message. Brokers accept 16,384 items of all kinds together.
 MAX_ITEMS = 8_192
 _SLOT = attrgetter("slot")
+_NACK_KINDS = {
+    Outcome.RETRY: bus_pb2.NACK_KIND_RETRY,
+    Outcome.REJECT: bus_pb2.NACK_KIND_REJECT,
+    Outcome.PARK: bus_pb2.NACK_KIND_PARK,
+    Outcome.RELEASE: bus_pb2.NACK_KIND_RELEASE,
+}
 
 
 class Report(NamedTuple):
@@ -28,7 +36,7 @@ class Report(NamedTuple):
     slot: int
     ticket: Ticket
     offsets: list[int]
-    outcome: Outcome = None
+    verdict: Verdict = ACK
 
 
 class Settles:
@@ -65,10 +73,10 @@ class Settles:
             report = self.acks[key] = Report(partition.place, partition.slot, ticket, [])
         report.offsets.extend(offsets)
 
-    def nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Nack) -> Report:
+    def nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Verdict) -> Report:
         """Queue a nack, and return its report."""
         report = Report(partition.place, partition.slot, ticket, [offset], nack)
-        (self._releases if nack.kind == bus_pb2.NACK_KIND_RELEASE else self._nacks).append(report)
+        (self._releases if nack.outcome is Outcome.RELEASE else self._nacks).append(report)
         return report
 
     def extend(self, partition: Partition, ticket: Ticket, offset: int, by_ms: int) -> None:
@@ -122,18 +130,22 @@ class Settles:
         self._number += 1
         settle.number = self._number
         for _, slot, ticket, (offset,), nack in nacks:
-            assert nack is not None
             settle.nacks.add(
                 slot=slot,
                 lease=ticket.lease,
                 offset=offset,
-                kind=nack.kind,
-                delay_ms=nack.delay_ms,
+                kind=_NACK_KINDS[nack.outcome],
+                delay_ms=milliseconds(nack.delay),
                 error=_cut(nack.error),
                 traceback=traceback_of(nack.error),
             )
         self.unanswered[self._number] = acks + nacks
         return settle
+
+
+def milliseconds(seconds: Duration | None) -> int | None:
+    """Return a delay or an extension in the unit of a Settle."""
+    return None if seconds is None else round(max(seconds_of(seconds, "delay"), 0.0) * 1000)
 
 
 def _cut(error: str) -> str:

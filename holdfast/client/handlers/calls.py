@@ -43,12 +43,10 @@ class SideCall:
 
     Attributes:
         task: the task that runs the call.
-        told: the call has ended, or is no longer awaited.
     """
 
     def __init__(self, task: asyncio.Task[None]) -> None:
         self.task = task
-        self.told = False
 
 
 class Calls:
@@ -104,7 +102,6 @@ class Calls:
                     task.cancel()
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            call.told = True
             self.under_way.pop(call, None)
             if timer is not None:
                 timer.cancel()
@@ -138,11 +135,11 @@ class Calls:
 
         def work() -> None:
             try:
-                told = partial(set_result, ended, call())
+                report = partial(set_result, ended, call())
             except BaseException as error:  # noqa: BLE001  (a user's function)
-                told = partial(_fail, ended, error)
+                report = partial(_fail, ended, error)
             try:
-                loop.call_soon_threadsafe(told)
+                loop.call_soon_threadsafe(report)
             except RuntimeError:
                 logger.debug("%s: a hook ended after its loop was closed", self._name)
 

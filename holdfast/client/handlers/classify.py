@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from enum import Enum
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from holdfast.client.model.error_text import with_traceback
 from holdfast.client.model.handler_errors import (
@@ -16,7 +15,7 @@ from holdfast.client.model.handler_errors import (
     RetryLater,
     check_delay,
 )
-from holdfast.client.model.times import Duration
+from holdfast.client.model.verdict import RELEASE, Outcome, Verdict
 from holdfast.errors import HoldfastError
 
 #: Bytes of UTF-8 that brokers keep of an error.
@@ -24,38 +23,6 @@ MAX_ERROR_BYTES = 200
 #: Characters looked at: a message may hold megabytes.
 _LOOKED_AT = 2_000
 
-
-class Outcome(Enum):
-    """Names the ways to settle a record."""
-
-    #: Handled.
-    ACK = "ack"
-    #: Failed: an attempt is charged, and it comes again or has had its last.
-    RETRY = "retry"
-    #: Moves the record to the dead-letter topic without a retry.
-    REJECT = "reject"
-    #: Set aside; no attempt is charged.
-    PARK = "park"
-    #: As if it had not been handed out; no attempt is charged.
-    RELEASE = "release"
-
-
-class Verdict(NamedTuple):
-    """Holds an outcome with its error text and delay.
-
-    Attributes:
-        error: the error text, of which the brokers keep 200 bytes.
-        delay: for RETRY and PARK, the seconds until the next delivery. With None, a retry follows the group's
-            policy, and a parked record waits until it is restored.
-    """
-
-    outcome: Outcome
-    error: str = ""
-    delay: Duration | None = None
-
-
-DONE = Verdict(Outcome.ACK)
-LET_GO = Verdict(Outcome.RELEASE)
 
 #: A user's own rule: None leaves an exception to the rules here.
 OwnRule: TypeAlias = "Callable[[BaseException], Verdict | Outcome | None]"
@@ -81,7 +48,7 @@ def classify(
         verdicts = [classify(each, fatal, own) for each in error.exceptions]
         return next((v for v in verdicts if v.outcome is Outcome.RETRY), verdicts[0])
     if isinstance(error, KeyboardInterrupt):
-        return LET_GO
+        return RELEASE
     text = describe(error)
     if isinstance(error, HoldfastError) and error.retriable:
         return Verdict(Outcome.RETRY, text)
@@ -99,7 +66,7 @@ def explicit(error: BaseException) -> Verdict | None:
     if isinstance(error, RetryLater):
         return Verdict(Outcome.RETRY, cut(str(error) or "to be tried later"), error.delay)
     if isinstance(error, GivenBack):
-        return LET_GO
+        return RELEASE
     return None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Generic, Protocol
 
 from typing_extensions import TypeVar
@@ -18,7 +18,7 @@ NO_STATE: Any = object()
 
 
 class Work(Protocol):
-    """Describes a record that is being handled, as the runner sees it."""
+    """Describes a running call, as the runner sees it."""
 
     @property
     def record(self) -> Record: ...
@@ -28,11 +28,6 @@ class Work(Protocol):
 
     @property
     def lost(self) -> bool: ...
-
-    @property
-    def batch(self) -> Sequence[Work]:
-        """Return all jobs of the same call, this one first."""
-        ...
 
 
 class Context(Generic[State_co]):
@@ -91,7 +86,7 @@ class Context(Generic[State_co]):
 
         Another member may have the record, and this call's outcome for it is ignored.
         """
-        return any(work.lost for work in self._work.batch)
+        return self._work.lost
 
     def extend(self, seconds: Duration) -> None:
         """Extend the lease of the record or batch to this many seconds from now, even without heartbeats.

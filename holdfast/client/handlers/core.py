@@ -12,36 +12,41 @@ whole batch, and may give up a record for another's fault. JetStream leaves this
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
-from functools import partial
-from operator import is_
 from types import MappingProxyType
 
 from holdfast.client.consuming.deliveries import break_run
-from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify
+from holdfast.client.consuming.record_states import Obstacle
+from holdfast.client.handlers.classify import classify
 from holdfast.client.handlers.flow_control import FlowControl
 from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.job import (
+    LOST,
+    OPEN,
     Begin,
+    Call,
+    CallState,
     Cancel,
     Decision,
     Job,
+    JobState,
     Leave,
+    NotBegun,
     QueueId,
     Resize,
     Settle,
     Warn,
-    Why,
 )
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.prefetch import Prefetch
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import AnyHandler, Options
-from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
+from holdfast.client.handlers.verdicts import Verdicts, gone
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
-from holdfast.client.model.handler_errors import LeaseUnconfirmed, RetryLater
+from holdfast.client.model.handler_errors import RetryLater
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import ACK, RELEASE, Outcome, Verdict
 from holdfast.common.redrives import is_for
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 
@@ -53,12 +58,16 @@ _MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.005
 HUNG_SECONDS = 10.0
 
 _NONE: Mapping[Job, BaseException] = MappingProxyType({})
+_SETTLED, _COMMITTING, _ABANDONED = JobState.SETTLED, CallState.COMMITTING, CallState.ABANDONED
 
 
 class _Phase(Enum):
     RUNNING = "running"
     STOPPING = "stopping"
     LEFT = "left"
+
+
+_RUNNING, _STOPPING = _Phase.RUNNING, _Phase.STOPPING
 
 
 class RunnerCore:
@@ -76,6 +85,7 @@ class RunnerCore:
 
     Attributes:
         beside: the core that shares the slots with this one, while there is one.
+        calls: the calls that have not ended, oldest first.
     """
 
     beside: RunnerCore | None
@@ -89,13 +99,12 @@ class RunnerCore:
         choose: Callable[[Record], AnyHandler] | None = None,
         skips: Callable[[Record], bool] | None = None,
     ) -> None:
-        self._choose = choose
-        self._skips = skips
+        self._choose, self._skips = choose, skips
         self._options = options
         self._live = self.beside = live
         #: The next batch could begin, but waits to be filled.
         self._lingers = False
-        #: No call begins until the runner clears this.
+        #: No call begins until ``leases_confirmed``.
         self.awaits_leases = False
         #: No call begins, because a suspect of this process runs alone.
         self.is_held = False
@@ -112,24 +121,20 @@ class RunnerCore:
         self._keeps = options.settled_before
         self._flow_control = FlowControl(options.breaker)
         self._verdicts = Verdicts(options)
-        self._phase = _Phase.RUNNING
+        self.policy = self._verdicts.policy
+        self._phase = _RUNNING
         #: The monotonic time at which a stopping runner cancels its running calls.
         self.stop_at = 0.0
         #: The batch size, or None if the handler takes single records.
         self._batch = options.batch
-        self._queues = JobQueues(by_partition=options.ordering == "partition")
-        #: The number of records in running calls.
-        self._working = 0
-        #: The running calls, oldest first.
-        self._running: dict[Job, None] = {}
-        #: Running calls may give up their slots for their commits. The runner sets this.
+        self._queues = JobQueues(options.ordering)
+        self.calls: dict[Call, None] = {}
+        #: The number of records in calls that are not abandoned, and the number of abandoned calls.
+        self._working = self._abandoned = 0
+        #: Calls may give up their slots for their commits. The runner sets this.
         self.commits_free_slots = False
-        #: The running calls that have done so, each with the seconds that its handler took.
-        self.committing: dict[Job, float] = {}
-        #: The calls that were cancelled and still run.
-        self._ending: dict[Job, None] = {}
-        #: The number of abandoned calls that still occupy a slot.
-        self._abandoned = 0
+        #: The seconds that the handler took in each call that is COMMITTING.
+        self.commit_seconds: dict[Call, float] = {}
         self._last_abandoned_at = -math.inf
         #: With hooks, a partition's records are handled only between ``on_assigned`` and ``on_revoked``.
         self._hooked = options.on_assigned is not None or options.on_revoked is not None
@@ -139,24 +144,14 @@ class RunnerCore:
     # -- current state ------------------------------------------------------------
 
     @property
-    def policy(self) -> Policy:
-        """Return the group's policy for failed records."""
-        return self._verdicts.policy
-
-    @property
     def room(self) -> int:
         """Return the number of further records that fit here."""
         return self._capacity - self._queues.waiting - self._working
 
     @property
-    def busy(self) -> int:
-        """Return the number of running calls, abandoned ones included."""
-        return len(self._running) + len(self._ending) + self._abandoned
-
-    @property
-    def at_work(self) -> tuple[Job, ...]:
-        """Return the running calls that are not abandoned."""
-        return (*self._running, *self._ending)
+    def at_work(self) -> list[Call]:
+        """Return the calls that are not abandoned."""
+        return [call for call in self.calls if call.state is not _ABANDONED]
 
     @property
     def waiting(self) -> int:
@@ -166,16 +161,10 @@ class RunnerCore:
     @property
     def watched(self) -> bool:
         """Tell whether a deadline is pending, so that ``tick`` must be called regularly."""
-        timed = self._options.timeout is not None and bool(self._running)
-        going = self._ownership is not None and self._ownership.ends
-        return (
-            timed
-            or (self._may_hoard and bool(self._running))
-            or self._flow_control.resting
-            or going
-            or bool(self._ending)
-            or self._phase is _Phase.STOPPING
-        )
+        if self._working and (self._may_hoard or self._options.timeout is not None):
+            return True
+        is_going = self._ownership is not None and self._ownership.ends
+        return is_going or self._flow_control.resting or self._phase is _STOPPING
 
     @property
     def batch_due(self) -> float | None:
@@ -203,7 +192,7 @@ class RunnerCore:
 
     def status(self, now: float) -> WorkerStatus:
         """Tell whether a call can begin once a record and a slot are there. Any thread may ask."""
-        if self._phase is not _Phase.RUNNING:
+        if self._phase is not _RUNNING:
             return WorkerStatus(WorkerState.STOPPING)
         cores = [core for core in (self, self.beside) if core is not None]
         if (abandoned := sum(core._abandoned for core in cores)) >= self._options.concurrency:
@@ -227,62 +216,52 @@ class RunnerCore:
             selected: the broker has already skipped the redriven copies of other groups.
         """
         out: list[Decision] = []
-        once = self._options.semantics == "exactly_once"
+        options = self._options
         for record in records:
             if record.attempt > 1 and self._flow_control.defer_retry(now):
                 self._steer(out)
             if record.attempt > 1 and self._prefetch is not None:
                 self._prefetch.note_retry()
-            if not self._admits():
-                out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
-                continue
+            handler = None if self._choose is None else self._choose(record)
             # A record that has failed before is handled alone, so that it cannot make other records fail.
-            most = 1 if self._batch is None or record.attempt > 1 else self._batch
-            job = Job(record, self._queue_id(record), most, now)
-            if self._choose is not None:
-                job.handler = self._choose(record)
-                job.most = min(most, job.options(self._options).batch or 1)
-            if (self._skips is not None and self._skips(record)) or (
-                not selected
-                and record.headers
-                and not is_for(self._options.group, record.topic, record.headers)
-            ):
-                if not once:  # In an exactly-once group, only a transaction settles a record.
-                    out.append(Settle(record, DONE))
-                    continue
-                job.skip = True
-            place = record.topic, record.partition
-            if self._ownership is not None and not self._ownership.met(place, out) and self._hooked:
-                # This at-most-once record belongs to a partition that the member has lost meanwhile.
-                out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
+            batch = self._batch if handler is None else handler.options.batch
+            most = 1 if batch is None or record.attempt > 1 else batch
+            if not self._admits():
+                out.append(Settle(record, self._verdicts.possible(record, RELEASE, out)))
                 continue
-            self._queues.add(job)
-            self._suspect = job if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else None
-            if self._options.max_wait and getattr(record[SUBSCRIPTION_FIELD], "has_backlog", False):
-                self._queues.hurry()
+            skip = (self._skips is not None and self._skips(record)) or not (
+                selected or not record.headers or is_for(options.group, record.topic, record.headers)
+            )
+            job = Job(record, self._queues.queue_id(record), most, now, handler, skip)
+            if skip and options.semantics != "exactly_once":  # There, only a transaction settles a record.
+                self._settle(job, ACK, out)
+            elif self._ownership is not None and not self._ownership.met(record[:2], out) and self._hooked:
+                # This at-most-once record belongs to a partition that the member has lost meanwhile.
+                self._settle(job, RELEASE, out)
+            else:
+                self._queues.add(job)
+                self._suspect = job if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else None
+                if options.max_wait and getattr(record[SUBSCRIPTION_FIELD], "has_backlog", False):
+                    self._queues.hurry()
         self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
         self._fill(now, out)
         if self._flow_control.tries and not self._queues.waiting:
             self._steer(out, again=True)  # The record was skipped, so the breaker still needs a trial.
         return out
 
-    def commits(self, job: Job, seconds: float, now: float) -> bool:
+    def commits(self, call: Call, seconds: float, now: float) -> bool:
         """Free the slot of a call whose handler took ``seconds``, and tell whether that was allowed."""
-        if not self.commits_free_slots or self.is_held or len(self.committing) >= _MAX_COMMITTING:
+        if not self.commits_free_slots or self.is_held or len(self.commit_seconds) >= _MAX_COMMITTING:
             return False
-        if sum(self.committing.values(), seconds) > _MAX_COMMITTING_SECONDS:
+        if sum(self.commit_seconds.values(), seconds) > _MAX_COMMITTING_SECONDS:
             return False
-        self.committing[job] = seconds
+        call.state, self.commit_seconds[call] = _COMMITTING, seconds
         if self._prefetch is not None:
-            self._prefetch.note_slot(now - job.since)
+            self._prefetch.note_slot(now - call.since)
         return True
 
     def ended(
-        self,
-        job: Job,
-        error: BaseException | None,
-        now: float,
-        apart: Mapping[Job, BaseException] = _NONE,
+        self, call: Call, error: BaseException | None, now: float, apart: Mapping[Job, BaseException] = _NONE
     ) -> list[Decision]:
         """Settle the records of a call that returned or raised, or retry its batch in halves.
 
@@ -291,54 +270,39 @@ class RunnerCore:
                 the same queue were left out too.
         """
         out: list[Decision] = []
-        seconds = now - job.since if self.committing.pop(job, None) is None else 0.0
+        del self.calls[call]
+        seconds = now - call.since if self.commit_seconds.pop(call, None) is None else 0.0
         if self._prefetch is not None:
-            handled = len(job.company) + 1 if error is None else 0
-            is_last = not self._queues.waiting and len(self._running) == 1
-            if self._prefetch.note_call(seconds, handled, is_last=is_last):
+            is_last = not self._queues.waiting and len(self.calls) <= self._abandoned
+            if self._prefetch.note_call(seconds, len(call.batch) if error is None else 0, is_last=is_last):
                 self._capacity = max(self._capacity, self._prefetch.size)
                 out.append(Resize(self._prefetch.size))
-        if job.told:
+        if call.state is _ABANDONED:
             self._abandoned -= 1
             self._steer(out)
+        elif error is None:
+            self._conclude(call, ACK, now, out, apart)
         else:
-            self._running.pop(job, None)
-            self._ending.pop(job, None)
-            if error is not None and self.halves(job, error):
-                self._put_back(job, out, in_halves=True)
-            elif (
-                isinstance(error, LeaseUnconfirmed) and self._flow_control.flows and job is not self._suspect
-            ):
-                # The records stay here, because brokers count many releases of a record as a failure.
-                self._put_back(job, out, in_halves=False)
-            else:
-                verdict = self._verdicts.of(job, error, stopping=self._phase is not _Phase.RUNNING)
-                job.is_refused = isinstance(error, RetryLater) and not error.opens_breaker
-                self._tell(job, verdict, now, out, apart)
-        self._fill(now, out)
-        self._part(now, out)
-        self._finish(out)
-        return out
+            self._failed(call, error, now, out, apart)
+        return self._go_on(now, out)
 
     def tick(self, now: float) -> list[Decision]:
         """Act on the deadlines that have passed: of calls, batches, hand-overs, the breaker and a stop."""
         out: list[Decision] = []
-        for job in [job for job in self._running if job.due is not None and job.due <= now]:
-            self._cancel(job, Why.TIMEOUT, now, out)
-        for job in [job for job in self._ending if job.due is not None and job.due <= now]:
-            self._abandon(job, now, out)
-        if self._prefetch is not None and self._may_hoard and self._running:
+        for call in [call for call in self.calls if call.due is not None and call.due <= now]:
+            if call.given_up:
+                self._abandon(call, now, out)
+            else:
+                self._cancel(call, CallState.TIMED_OUT, now, out)
+        if self._prefetch is not None and self._may_hoard and self._working:
             self._give_back_surplus(self._prefetch, now, out)
         if self._flow_control.tick(now, out):
             self._steer(out)
-        if self._phase is _Phase.STOPPING and now >= self.stop_at:
-            self._drop_waiting(out)
-            for job in list(self._running):
-                self._cancel(job, Why.STOPPED, now, out)
-        self._fill(now, out)
-        self._part(now, out)
-        self._finish(out)
-        return out
+        if self._phase is _STOPPING and now >= self.stop_at:
+            self._release(self._queues.drop(), out)
+            for call in [call for call in self.calls if not call.given_up]:
+                self._cancel(call, CallState.STOPPED, now, out)
+        return self._go_on(now, out)
 
     def fill(self, now: float) -> list[Decision]:
         """Begin waiting records in free slots, such as those that the core in ``beside`` has freed."""
@@ -346,13 +310,23 @@ class RunnerCore:
         self._fill(now, out)
         return out
 
+    def leases_confirmed(self, now: float) -> list[Decision]:
+        """Begin calls again, after the leader has confirmed the member's leases."""
+        self.awaits_leases = False
+        return self.fill(now)
+
+    def hold(self, now: float, *, is_held: bool) -> list[Decision]:
+        """Stop beginning calls while a suspect of this process runs alone, or begin them again."""
+        self.is_held = is_held
+        return self.fill(now)
+
     def begin_suspect(self, now: float) -> list[Decision]:
         """Begin the job that ``suspect`` has returned."""
         return [self._begin(self._queues.take(), now)]
 
     def release_suspect(self, job: Job) -> list[Decision]:
         """Give a suspect back if it still waits here."""
-        return [Settle(each.record, LET_GO) for each in self._queues.remove(partial(is_, job), job.queue_id)]
+        return self._release(self._queues.remove(lambda each: each is job, job.queue_id), [])
 
     def lost(self, topic: str, partition: int, offset: int) -> list[Decision]:
         """Drop a record that was taken from this member. A running call goes on; its outcome is ignored."""
@@ -361,40 +335,32 @@ class RunnerCore:
             record = job.record
             return record.offset == offset and record.partition == partition and record.topic == topic
 
-        for each in self._records_at_work():
-            if meant(each):
-                each.lost = True
-                break_run(each.record)
-        out: list[Decision] = []
-        queue_id = self._whole(topic, partition)
-        if queue_id is None and (job := next(filter(meant, self._queues), None)):
+        queue_id: QueueId | None = (topic, partition) if self._queues.by_partition else None
+        if queue_id is None and (waiting := next(filter(meant, self._queues), None)):
+            queue_id = waiting.queue_id
+        gone = [] if queue_id is None else self._queues.remove(meant, queue_id)
+        for job in (*gone, *filter(meant, self._jobs_at_work())):
+            job.state = LOST
             break_run(job.record)
-            queue_id = job.queue_id
-        if queue_id is not None and self._queues.remove(meant, queue_id):
+        out: list[Decision] = []
+        if gone:
             self._steer(out, again=True)
         return out
 
     def assigned(self, fences: Mapping[Partition, int]) -> list[Decision]:
         """Take a new assignment: this member's partitions, each with its fence."""
         out: list[Decision] = []
-        if self._ownership is None:
-            return out
-        taken_away = self._ownership.assigned(fences, out)
-        for topic, partition in taken_away if self._hooked else ():
+        taken_away = [] if self._ownership is None else self._ownership.assigned(fences, out)
+        for place in taken_away if self._hooked else ():
             # Only at-most-once records can still wait here. All others were already reported as lost.
-            gone = self._queues.remove(partial(_of, topic, partition), self._whole(topic, partition))
-            for job in gone:
-                out.append(Settle(job.record, self._verdicts.possible(job.record, LET_GO, out)))
+            self._release(self._queues.remove_partition(place), out)
         return out
 
     def opened(self, partitions: Iterable[Partition], now: float) -> list[Decision]:
         """Begin the waiting records of partitions whose ``on_assigned`` has returned."""
-        out: list[Decision] = []
         if self._ownership is not None:
             self._ownership.opened(partitions)
-        self._fill(now, out)
-        self._finish(out)
-        return out
+        return self._go_on(now, [])
 
     def revoke(self, topic: str, partition: int, now: float = 0.0, within: float = 0.0) -> list[Decision]:
         """Start handing a partition over: release its waiting records, and let its running calls finish.
@@ -402,25 +368,22 @@ class RunnerCore:
         Args:
             within: the seconds after which the partition moves even if calls still run.
         """
-        out = [] if self._keeps else self._revoke(topic, partition)
+        out: list[Decision] = []
+        place = topic, partition
+        for job in self._jobs_at_work():
+            if job.state is OPEN and job.record[:2] == place:
+                job.state = JobState.LEAVING
+        if not self._keeps and (waiting := self._queues.remove_partition(place)):
+            self._release(waiting, out)
+            self._steer(out, again=True)
         if self._ownership is not None:
-            self._ownership.revoked((topic, partition), now + within)
-        self._part(now, out)
+            self._ownership.revoked(place, now + within)
+            self._part(self._ownership, now, out)
         return out
 
     def parted(self, partition: Partition) -> bool:
         """Note that a partition's ``on_revoked`` has ended; return whether the partition may move."""
         return self._ownership is None or self._ownership.parted(partition)
-
-    def _revoke(self, topic: str, partition: int) -> list[Decision]:
-        meant = partial(_of, topic, partition)
-        for each in filter(meant, self._records_at_work()):
-            each.leaving = True
-        gone = self._queues.remove(meant, self._whole(topic, partition))
-        out: list[Decision] = [Settle(job.record, LET_GO) for job in gone]
-        if gone:
-            self._steer(out, again=True)
-        return out
 
     def stop(self, now: float, grace: float) -> list[Decision]:
         """Stop beginning calls, and cancel those that still run after ``grace`` seconds.
@@ -428,8 +391,8 @@ class RunnerCore:
         May be called again, to shorten the grace.
         """
         out: list[Decision] = []
-        if self._phase is _Phase.RUNNING:
-            self._phase = _Phase.STOPPING
+        if self._phase is _RUNNING:
+            self._phase = _STOPPING
             self.stop_at = now + grace
             self._steer(out)
         self.stop_at = min(self.stop_at, now + grace)
@@ -438,83 +401,77 @@ class RunnerCore:
     def abort(self, now: float) -> list[Decision]:
         """Cancel the running calls, give their records back without waiting, and leave the group."""
         out = self.stop(now, 0.0)
-        for job in list(self._ending):
-            self._abandon(job, now, out, quietly=True)
-        self._finish(out)
-        return out
+        for call in self.at_work:
+            self._abandon(call, now, out, quietly=True)
+        return self._go_on(now, out)
 
     # -- queues and slots ---------------------------------------------------------------
 
-    def _queue_id(self, record: Record) -> QueueId:
-        ordering = self._options.ordering
-        if ordering == "partition":
-            return record.topic, record.partition
-        if ordering == "key" and record.key is not None:
-            return record.topic, record.partition, record.key
-        return record.topic, record.partition, record.offset
-
-    def _whole(self, topic: str, partition: int) -> QueueId | None:
-        """Return the id of a partition's only queue; None unless the group is ordered by partition."""
-        return (topic, partition) if self._options.ordering == "partition" else None
+    def _go_on(self, now: float, out: list[Decision]) -> list[Decision]:
+        """Begin waiting records, hand over idle partitions, and end a stop that has nothing left to do."""
+        self._fill(now, out)
+        if self._ownership is not None:
+            self._part(self._ownership, now, out)
+        if self._phase is _STOPPING and not (self._queues.waiting or self._working):
+            self._phase = _Phase.LEFT
+            out.append(Leave())
+        return out
 
     def _fill(self, now: float, out: list[Decision]) -> None:
         """Begin waiting records while slots are free."""
         self._lingers = False
         while self._queues.ready and self._has_slot() and self._may_begin():
-            job = self._queues.take() if self._batch is None else self._next_batch(self._batch, now)
-            if job is None:
+            batch = self._queues.take() if self._batch is None else self._next_batch(self._batch, now)
+            if not batch:
                 self._lingers = True
                 break
-            out.append(self._begin(job, now))
+            out.append(self._begin(batch, now))
 
-    def _begin(self, job: Job, now: float) -> Begin:
-        self._running[job], job.since = None, now
-        self._working += len(job.company) + 1 if job.company else 1
-        if self._options.timeout is not None and (timeout := job.options(self._options).timeout):
-            job.due = now + timeout
-        self._flow_control.begun(job)
-        return Begin(job)
+    def _begin(self, batch: Sequence[Job], now: float) -> Begin:
+        call = Call(batch, now)
+        self.calls[call] = None
+        self._working += len(batch)
+        if self._options.timeout is not None and (timeout := call.options(self._options).timeout):
+            call.due = now + timeout
+        if self._options.breaker is not None:
+            self._flow_control.begun(call)
+        return Begin(call)
 
     def _has_slot(self) -> bool:
-        taken = self.busy - len(self.committing)
+        taken = len(self.calls) - len(self.commit_seconds)
         if self.beside is None:
             return taken < self._options.concurrency
         if self._live is not None and self._live.wants_slot:
             return False
-        return taken + self.beside.busy - len(self.beside.committing) < self._options.concurrency
+        return taken + len(self.beside.calls) - len(self.beside.commit_seconds) < self._options.concurrency
 
-    def _next_batch(self, size: int, now: float) -> Job | None:
+    def _next_batch(self, size: int, now: float) -> list[Job]:
         # A batch waits to be filled only while more records can arrive. A trial record runs alone.
-        flows = self._phase is _Phase.RUNNING and self._flow_control.flows and self.room > 0
+        flows = self._phase is _RUNNING and self._flow_control.flows and self.room > 0
         return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 
-    def _records_at_work(self) -> Iterable[Job]:
-        for job in (*self._running, *self._ending):
-            yield from job.batch
+    def _jobs_at_work(self) -> list[Job]:
+        return [job for call in self.at_work for job in call.batch]
 
-    def _part(self, now: float, out: list[Decision]) -> None:
+    def _part(self, ownership: PartitionOwnership, now: float, out: list[Decision]) -> None:
         """Let go of the revoked partitions that are idle or overdue."""
-        if self._ownership is None:
-            return
-        gone = self._ownership.part(self._busy_places, now, out)
+        gone = ownership.part(self._busy_places, now, out)
         # A record that came after the revocation shows that its partition stays, and needs ``on_assigned``.
         for place in () if self._keeps else gone:
-            waiting = self._queues.remove(partial(_of, *place), self._whole(*place))
-            for job in sorted(waiting, key=lambda job: job.record.offset):
-                self._ownership.met(place, out)
+            for job in sorted(self._queues.remove_partition(place), key=lambda job: job.record.offset):
+                ownership.met(place, out)
                 self._queues.add(job)
 
     def _busy_places(self) -> set[Partition]:
         """Return the partitions with running calls, or with waiting records that cannot be released."""
-        jobs = [*self._records_at_work(), *(self._queues if self._keeps else ())]
-        return {(job.record.topic, job.record.partition) for job in jobs}
+        return {job.record[:2] for job in (*self._jobs_at_work(), *(self._queues if self._keeps else ()))}
 
     def _may_begin(self) -> bool:
         return not self.is_held and self._is_open() and (self._suspect is None or self.suspect is None)
 
     def _is_open(self) -> bool:
-        if self._phase is not _Phase.RUNNING:
-            return self._keeps and self._phase is _Phase.STOPPING
+        if self._phase is not _RUNNING:
+            return self._keeps and self._phase is _STOPPING
         return self._flow_control.begins and not self.awaits_leases
 
     def _admits(self) -> bool:
@@ -525,139 +482,120 @@ class RunnerCore:
 
     # -- outcomes ------------------------------------------------------------------------
 
-    def halves(self, job: Job, error: BaseException) -> bool:
+    def halves(self, call: Call, error: BaseException) -> bool:
         """Tell whether a batch that raised ``error`` is retried in halves; never while delivery is paused."""
-        return self._flow_control.flows and self._verdicts.unsure(job, error)
+        return self._flow_control.flows and self._verdicts.unsure(call, error)
 
-    def _put_back(self, job: Job, out: list[Decision], *, in_halves: bool) -> None:
-        """Queue the remaining records of a call again. No attempt is charged."""
-        job.told = True
-        self._working -= len(job.batch)
-        stay = [each for each in job.batch if not (each.lost or each.leaving)]
-        gone = [each for each in job.batch if each.lost or each.leaving]
-        out += [Settle(each.record, LET_GO) for each in gone if not each.lost]
-        kept = {each.queue_id for each in stay}
-        for queue_id in dict.fromkeys([each.queue_id for each in gone]):
-            if queue_id not in kept:
-                self._queues.free(queue_id)
-        most = (len(stay) + 1) // 2 if in_halves else job.most
-        back = [Job(each.record, each.queue_id, most, each.since) for each in stay]
-        for again, each in zip(back, stay, strict=True):
-            again.skip, again.handler, again.number = each.skip, each.handler, each.number
-        self._queues.put_back(back)
-
-    def _tell(
+    def _failed(
         self,
-        job: Job,
+        call: Call,
+        error: BaseException,
+        now: float,
+        out: list[Decision],
+        apart: Mapping[Job, BaseException],
+    ) -> None:
+        is_unconfirmed = isinstance(error, NotBegun) and error.obstacle is Obstacle.UNCONFIRMED
+        self.awaits_leases |= is_unconfirmed
+        if self.halves(call, error):
+            self._put_back(call, out, in_halves=True)
+        elif is_unconfirmed and self._flow_control.flows and call.batch[0] is not self._suspect:
+            # The records stay here, because brokers count many releases of a record as a failure.
+            self._put_back(call, out, in_halves=False)
+        else:
+            verdict = self._verdicts.of(call, error, stopping=self._phase is not _RUNNING)
+            is_refused = isinstance(error, RetryLater) and not error.opens_breaker
+            self._conclude(call, verdict, now, out, apart, is_refused=is_refused)
+
+    def _put_back(self, call: Call, out: list[Decision], *, in_halves: bool) -> None:
+        """Queue the remaining records of a call again. No attempt is charged."""
+        self._working -= len(call.batch)
+        self._release([job for job in call.batch if job.state is JobState.LEAVING], out)
+        back = [job for job in call.batch if job.state is OPEN]
+        for job in back if in_halves else ():
+            job.most = (len(back) + 1) // 2
+        self._queues.put_back(call.batch, back)
+
+    def _conclude(
+        self,
+        call: Call,
         verdict: Verdict,
         now: float,
         out: list[Decision],
         apart: Mapping[Job, BaseException] = _NONE,
+        *,
+        is_refused: bool = False,
     ) -> None:
         """Report one outcome for each record of a call, and free their queues."""
-        job.told = True
-        trial = self._flow_control.ended(job)
-        if job.company or apart:
-            said = self._tell_batch(job, verdict, out, apart)
-        else:
-            said = self._tell_one(job, verdict, out)
-        changed = said is not None and self._flow_control.judge(job, said, now, out, trial=trial)
-        if changed or trial:
+        self._working -= len(call.batch)
+        if self._keeps and verdict.outcome is not Outcome.ACK:
+            out.append(gone(call.place, verdict, *(job.record for job in call.batch)))
+            verdict = ACK
+        broken: QueueId | None = None
+        for job in call.batch:
+            if job.state is LOST:
+                continue
+            if job.queue_id == broken:
+                self._settle(job, RELEASE, out)
+            elif self._settle(job, classify(apart[job]) if job in apart else verdict, out) is not ACK:
+                # The broker delivers the queue again from this record on.
+                broken = job.queue_id
+                self._release(self._queues.drop_behind(broken), out)
+        self._queues.free(call.batch)
+        if self._options.breaker and self._flow_control.ended(call, now, out, is_refused=is_refused):
             self._steer(out, again=True)
 
-    def _tell_one(self, job: Job, verdict: Verdict, out: list[Decision]) -> Outcome | None:
-        self._working -= 1
-        said = None
-        if not job.lost:
+    def _settle(self, job: Job, verdict: Verdict, out: list[Decision]) -> Verdict:
+        """Report a job's outcome, in the form that the group allows, and return that form."""
+        if verdict is not ACK:
             verdict = self._verdicts.possible(job.record, verdict, out)
-            out.append(Settle(job.record, verdict))
-            said = verdict.outcome
-            if said is not Outcome.ACK:
-                self._break(job.queue_id, out)
-        self._queues.free(job.queue_id)
-        return said
+        job.state, job.verdict = _SETTLED, verdict
+        out.append(Settle(job.record, verdict))
+        return verdict
 
-    def _break(self, queue_id: QueueId, out: list[Decision]) -> None:
-        """Release the records queued behind an unhandled one: the broker delivers again from there."""
-        out += [Settle(other.record, LET_GO) for other in self._queues.drop_behind(queue_id)]
-
-    def _tell_batch(
-        self, job: Job, verdict: Verdict, out: list[Decision], apart: Mapping[Job, BaseException]
-    ) -> Outcome | None:
-        batch = job.batch
-        self._working -= len(batch)
-        if self._keeps and verdict.outcome is not Outcome.ACK:
-            out.append(gone(job.place, verdict, *(each.record for each in batch)))
-            verdict = DONE
-        said: list[Outcome] = []
-        broken: QueueId | None = None
-        for each in batch:
-            if each.lost:
-                continue
-            error = apart.get(each)
-            own = verdict if error is None else classify(error)
-            own = LET_GO if each.queue_id == broken else self._verdicts.possible(each.record, own, out)
-            out.append(Settle(each.record, own))
-            said.append(own.outcome)
-            if own.outcome is not Outcome.ACK and each.queue_id != broken:
-                broken = each.queue_id
-                self._break(broken, out)
-        for queue_id in dict.fromkeys([each.queue_id for each in batch]):
-            self._queues.free(queue_id)
-        return next(
-            (each for each in (Outcome.RETRY, Outcome.ACK) if each in said), said[0] if said else None
-        )
+    def _release(self, jobs: Iterable[Job], out: list[Decision]) -> list[Decision]:
+        for job in jobs:
+            self._settle(job, RELEASE, out)
+        return out
 
     # -- ending calls ------------------------------------------------------------------
 
-    def abandons_on_cancel(self, job: Job) -> bool:
+    def abandons_on_cancel(self, call: Call) -> bool:
         """Tell whether a cancelled call is abandoned at once, as one in a thread must be.
 
         Any other call blocks its queue until it has ended or ``CANCEL_GRACE`` is over, to keep the order.
         """
-        return self._threaded if job.handler is None else not job.handler.signature.is_async
+        return self._threaded if call.handler is None else not call.handler.signature.is_async
 
-    def _cancel(self, job: Job, why: Why, now: float, out: list[Decision]) -> None:
+    def _cancel(self, call: Call, state: CallState, now: float, out: list[Decision]) -> None:
         """Cancel a call whose time is over; abandon it if it runs in a thread."""
-        del self._running[job]
-        self._ending[job] = None
-        job.why = why
-        job.due = now + CANCEL_GRACE
-        out.append(Cancel(job))
-        if self.abandons_on_cancel(job):
-            self._abandon(job, now, out)
+        call.state, call.due = state, now + CANCEL_GRACE
+        out.append(Cancel(call))
+        if self.abandons_on_cancel(call):
+            self._abandon(call, now, out)
 
-    def _abandon(self, job: Job, now: float, out: list[Decision], *, quietly: bool = False) -> None:
+    def _abandon(self, call: Call, now: float, out: list[Decision], *, quietly: bool = False) -> None:
         """Settle a call's records without waiting for it any longer. Its slot stays taken until it ends.
 
         Args:
             quietly: log no warning.
         """
-        del self._ending[job]
-        self._last_abandoned_at = now
+        verdict = self._verdicts.timed_out(call) if call.state is CallState.TIMED_OUT else RELEASE
+        call.state, call.due, self._last_abandoned_at = _ABANDONED, None, now
         self._abandoned += 1
         if not quietly:
-            out.append(Warn(self._left_behind(job), tuple(each.record for each in job.batch), job))
-        self._tell(job, self._verdicts.timed_out(job) if job.why is Why.TIMEOUT else LET_GO, now, out)
+            out.append(Warn(self._left_behind(call), tuple(job.record for job in call.batch), call))
+        self._conclude(call, verdict, now, out)
         self._steer(out)
 
-    def _left_behind(self, job: Job) -> str:
-        why = (
-            "a thread cannot be stopped"
-            if self.abandons_on_cancel(job)
-            else "it does not end though it was cancelled"
-        )
-        text = f"the call for {job.place} is given up: {why}; what it had is handed back"
-        if self._phase is not _Phase.RUNNING:
+    def _left_behind(self, call: Call) -> str:
+        is_thread = self.abandons_on_cancel(call)
+        why = "a thread cannot be stopped" if is_thread else "it does not end though it was cancelled"
+        text = f"the call for {call.place} is given up: {why}; what it had is handed back"
+        if self._phase is not _RUNNING:
             return text
         slots = self._options.concurrency
         full = "; nothing more is begun until one ends" if self._abandoned >= slots else ""
         return f"{text}, and its place stays taken ({self._abandoned} of {slots}){full}"
-
-    def _finish(self, out: list[Decision]) -> None:
-        if self._phase is _Phase.STOPPING and not (self._queues.waiting or self._running or self._ending):
-            self._phase = _Phase.LEFT
-            out.append(Leave())
 
     # -- the flow of records -----------------------------------------------------------
 
@@ -667,33 +605,25 @@ class RunnerCore:
         Args:
             again: ask for another trial record if the breaker is half-open.
         """
-        shut = self._phase is not _Phase.RUNNING or self._abandoned >= self._options.concurrency
+        shut = self._phase is not _RUNNING or self._abandoned >= self._options.concurrency
         self._flow_control.steer(out, shut=shut, again=again)
         if self._flow_control.shut and not self._keeps:
-            self._drop_waiting(out)
+            self._release(self._queues.drop(), out)
 
     def _give_back_surplus(self, prefetch: Prefetch, now: float, out: list[Decision]) -> None:
         """Shrink the prefetch if the running calls are slow, and release the records that no longer fit."""
         held = prefetch.size
-        seconds = sum(now - job.since for job in self._running if job not in self.committing)
-        if prefetch.note_running(seconds, len(self._running)):
+        calls = [call for call in self.calls if not call.given_up]
+        seconds = sum(now - call.since for call in calls if call.state is not _COMMITTING)
+        if prefetch.note_running(seconds, len(calls)):
             out.append(Resize(prefetch.size))
             # Brokers send these records back only if no other worker has a free place.
             held = prefetch.size if prefetch.size > prefetch.least else self._options.at_once
-        for job in self._running:
-            job.since = now
+        for call in calls:
+            call.since = now
         if prefetch.give_backs_left:
-            keep = held - sum(not job.lost for job in self._records_at_work())
+            keep = held - sum(job.state is not LOST for job in self._jobs_at_work())
             if surplus := self._queues.trim(keep, max(2, prefetch.size // self._options.at_once)):
                 prefetch.give_backs_left -= 1
-                out += [Settle(job.record, LET_GO) for job in surplus]
+                self._release(surplus, out)
         self._may_hoard = prefetch.size > prefetch.least
-
-    def _drop_waiting(self, out: list[Decision]) -> None:
-        """Release the records that are not begun."""
-        for job in self._queues.drop():
-            out.append(Settle(job.record, self._verdicts.possible(job.record, LET_GO, out)))
-
-
-def _of(topic: str, partition: int, job: Job) -> bool:
-    return job.record.partition == partition and job.record.topic == topic

@@ -8,17 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 
-from holdfast.client.handlers.classify import Outcome, Verdict, describe, explicit
-from holdfast.client.handlers.job import Decision, Job, Settle, Why
+from holdfast.client.handlers.classify import describe, explicit
+from holdfast.client.handlers.job import Call, CallState, Job
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.handlers.verdicts import Policy
 from holdfast.client.model.handler_errors import CommitFailed, ParkRecord, PayloadError, RecordTaken
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import Outcome, Verdict
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview
 
@@ -44,27 +45,23 @@ class FailureLog:
         self._policy = policy
         self._unknown = unknown
 
-    def warn(self, text: str, records: Sequence[Record], call: Job | None) -> None:
+    def warn(self, text: str, records: Sequence[Record], call: Call | None) -> None:
         """Log a warning of the runner's core, in the context of ``call``."""
         self._say(logging.WARNING, call, records, "%s", text)
 
-    def halved(self, job: Job, error: BaseException) -> None:
+    def halved(self, call: Call, error: BaseException) -> None:
         """Log that a batch failed and is retried in halves."""
         text = (
             "a batch of %d records, %s, failed, and is retried in halves until the failing "
             "record is found: %s"
         )
-        timeout = job.options(self._options).timeout
-        why = f"not done within {timeout:g} s" if job.why is Why.TIMEOUT else describe(error)
-        self._say(logging.WARNING, job, _records(job), text, len(job.batch), job.place, why)
+        timeout = call.options(self._options).timeout
+        why = f"not done within {timeout:g} s" if call.state is CallState.TIMED_OUT else describe(error)
+        self._say(logging.WARNING, call, _records(call), text, len(call.batch), call.place, why)
 
-    def unfit(self, call: Job, job: Job, error: BaseException, decisions: Iterable[Decision]) -> None:
-        """Log that a record's value does not decode into the handler's type.
-
-        Args:
-            call: the first job of the record's batch.
-        """
-        record, verdict = job.record, _verdict(job, decisions)
+    def unfit(self, call: Call, job: Job, error: BaseException) -> None:
+        """Log that a record's value does not decode into the handler's type."""
+        record, verdict = job.record, job.verdict
         fate = self._fate(record, verdict)
         is_final = self._is_final(record, verdict, error)
         if record.key and not record.value:
@@ -85,24 +82,22 @@ class FailureLog:
         else:
             say("%s does not parse, and %s: %s", job.place, fate, error)
 
-    def failed(
-        self, job: Job, error: BaseException, decisions: Sequence[Decision], apart: Container[Job] = ()
-    ) -> None:
+    def failed(self, call: Call, error: BaseException, apart: Container[Job] = ()) -> None:
         """Log the exception of a call and the outcome of its record.
 
         Args:
             apart: the batch's records that were left out of the call.
         """
-        settled = [(each.record, _verdict(each, decisions)) for each in job.batch if each not in apart]
+        settled = [(each.record, each.verdict) for each in call.batch if each not in apart]
         # A batch is represented by its first record that the broker has not taken back.
         ours = [each for each in settled if each[1] is not None]
-        record, verdict = ours[0] if ours else (job.record, None)
+        record, verdict = ours[0] if ours else (call.record, None)
         records = [each[0] for each in ours or settled]
         is_final = self._is_final(record, verdict, error)
 
         def say(level: int, text: str, *facts: object, trace: bool = False) -> None:
             level, traceback = logging.ERROR if is_final else level, error if trace or is_final else None
-            self._say(level, job, records, text, job.place, *facts, verdict=verdict, traceback=traceback)
+            self._say(level, call, records, text, call.place, *facts, verdict=verdict, traceback=traceback)
 
         if verdict is None:
             say(logging.INFO, "%s was taken away meanwhile: what became of it here does not count")
@@ -116,30 +111,30 @@ class FailureLog:
             say(logging.ERROR, "%s failed")  # The core logs the loss of an at-most-once record.
         elif explicit(error) is not None:
             say(logging.INFO, "%s %s, as the handler asked: %s", fate, verdict.error)
-        elif job.why is Why.STOPPED:
+        elif call.state is CallState.STOPPED:
             say(logging.INFO, "%s was not done within the grace, and %s", fate)
-        elif job.why is Why.TIMEOUT and isinstance(error, asyncio.CancelledError | TimeoutError):
-            timeout = job.options(self._options).timeout
+        elif call.given_up and isinstance(error, asyncio.CancelledError | TimeoutError):
+            timeout = call.options(self._options).timeout
             say(logging.WARNING, "%s was not done within %g s, and %s", timeout, fate)
         else:
             level = logging.INFO if verdict.outcome is Outcome.RELEASE else logging.WARNING
             say(level, "%s failed, and %s", fate, trace=True)
 
-    def abandoned(self, job: Job, decisions: Sequence[Decision]) -> None:
+    def abandoned(self, call: Call) -> None:
         """Log the final failure of a call that has outlived its timeout, and so has raised nothing."""
         error = TimeoutError("the call was abandoned")
-        if any(self._is_final(each.record, _verdict(each, decisions), error) for each in job.batch):
-            self.failed(job, error, decisions)
+        if any(self._is_final(each.record, each.verdict, error) for each in call.batch):
+            self.failed(call, error)
 
-    def ended_late(self, job: Job) -> None:
+    def ended_late(self, call: Call) -> None:
         """Log that an abandoned call has ended."""
         text = "the call for %s, which was abandoned, has ended: its slot is free again"
-        self._say(logging.WARNING, job, _records(job), text, job.place)
+        self._say(logging.WARNING, call, _records(call), text, call.place)
 
     def _say(
         self,
         level: int,
-        call: Job | None,
+        call: Call | None,
         records: Sequence[Record],
         text: str,
         *facts: object,
@@ -221,14 +216,8 @@ def _until(delay: Duration | None, group: str, record: Record) -> str:
     return f"until `holdfast group restore {group} {place}`"
 
 
-def _verdict(job: Job, decisions: Iterable[Decision]) -> Verdict | None:
-    """Find the verdict for a job's record among the decisions; None if there is none."""
-    told = [d.verdict for d in decisions if isinstance(d, Settle) and d.record is job.record]
-    return told[0] if told else None
-
-
-def _records(job: Job) -> list[Record]:
-    return [each.record for each in job.batch]
+def _records(call: Call) -> list[Record]:
+    return [each.record for each in call.batch]
 
 
 def _one_line(fact: object) -> object:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import deque
 
 from holdfast.client.handlers.breaker import Breaker, Circuit, State
-from holdfast.client.handlers.classify import Outcome
-from holdfast.client.handlers.job import Decision, Job, Pause, Resume, Warn
+from holdfast.client.handlers.job import Call, Decision, Pause, Resume, Warn
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import Outcome
 
 _NOTHING = 0
 _ONE = 1
@@ -23,7 +23,7 @@ class FlowControl:
     def __init__(self, breaker: Breaker | None) -> None:
         self._circuit = None if breaker is None else Circuit(breaker)
         #: The call on trial while the breaker is half-open.
-        self._trial: Job | None = None
+        self._trial: Call | None = None
         #: The number of records that brokers may send: 0, 1, or None for as many as fit.
         self._limit: int | None = None
         #: The offset that was handled last in each partition, and the records that began to fail since.
@@ -56,36 +56,43 @@ class FlowControl:
         """Tell whether waiting records may be begun."""
         return self._trial is None or self._circuit is None or self._circuit.state is State.CLOSED
 
-    def begun(self, job: Job) -> None:
+    def begun(self, call: Call) -> None:
         """Note the start of a call; it is the trial if the breaker is half-open."""
         if self._circuit is not None and self._circuit.state is State.HALF_OPEN:
-            self._trial = job
-
-    def ended(self, job: Job) -> bool:
-        """Note the end of a call; return True if it was the trial."""
-        if job is not self._trial:
-            return False
-        self._trial = None
-        return True
+            self._trial = call
 
     def defer_retry(self, now: float) -> bool:
         """Reopen the breaker if its trial needs a first attempt instead of a retry; return True if so."""
         self._has_deferred = self.tries and self._circuit is not None and self._circuit.defer_retry(now)
         return self._has_deferred
 
-    def judge(self, job: Job, outcome: Outcome, now: float, out: list[Decision], *, trial: bool) -> bool:
-        """Pass a call's outcome to the breaker; return True if that opened or closed it.
+    def ended(self, call: Call, now: float, out: list[Decision], *, is_refused: bool) -> bool:
+        """Note a call's outcomes, and tell whether ``steer`` is due.
+
+        Args:
+            is_refused: the handler raised ``RetryLater`` for its record alone, which the breaker ignores.
+        """
+        if trial := call is self._trial:
+            self._trial = None
+        outcomes = {job.verdict.outcome for job in call.batch if job.verdict is not None}
+        outcome = Outcome.RETRY if Outcome.RETRY in outcomes else Outcome.ACK
+        counts = outcome in outcomes and not (is_refused and outcome is Outcome.RETRY)
+        return (counts and self._judge(call.record, outcome, now, out, trial=trial)) or trial
+
+    def _judge(
+        self, record: Record, outcome: Outcome, now: float, out: list[Decision], *, trial: bool
+    ) -> bool:
+        """Pass a success or a failure to the breaker; return True if that opened or closed it.
 
         Calls that began before the breaker opened are ignored, because they say nothing about a recovery.
         """
         circuit = self._circuit
         if circuit is None or (circuit.state is State.HALF_OPEN and not trial):
             return False
-        record = job.record
         if outcome is Outcome.ACK:
             self._handled[record.topic, record.partition] = record.offset
             self._newly_failed.clear()
-        elif outcome is not Outcome.RETRY or job.is_refused or (not trial and self._is_bad(record)):
+        elif not trial and self._is_bad(record):
             return False
         elif record.attempt == 1:
             self._newly_failed.append((record.topic, record.partition, record.offset))

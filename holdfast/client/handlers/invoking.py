@@ -9,9 +9,9 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, Asyn
 from functools import partial
 from typing import Any, TypeAlias, cast
 
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.context import Context
-from holdfast.client.handlers.group_connection import GroupConnection
-from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.job import Call, Job
 from holdfast.client.handlers.scope import Scope, enter
 from holdfast.client.handlers.signature import CONTEXT, Values
 from holdfast.client.handlers.subscriber import Handler
@@ -36,7 +36,7 @@ Apart: TypeAlias = dict[Job, BaseException]
 
 
 class Invoking:
-    """Calls a handler with jobs. It must be created on the connection's event loop.
+    """Calls a handler with jobs. It must be created on the member's event loop.
 
     Args:
         transaction: opens a call's transaction. With None, the handler's return settles the records.
@@ -47,16 +47,16 @@ class Invoking:
     def __init__(
         self,
         handler: Handler[Any, Any],
-        connection: GroupConnection,
+        member: Membership,
         transaction: OpenTransaction | None,
         scope: Scope,
         clock: Callable[[], float],
-        on_commit: Callable[[Job, float], None],
+        on_commit: Callable[[Call, float], None],
     ) -> None:
         self._clock = clock
         self._on_commit = on_commit
         self._handler = handler
-        self._connection = connection
+        self._member = member
         self._transaction = transaction
         self._batches = handler.options.batch is not None
         self._in_order = handler.options.ordering == "partition"
@@ -66,7 +66,7 @@ class Invoking:
         self._wants_context = handler.signature.takes(CONTEXT) or bool(self._arounds)
         self._loop = asyncio.get_running_loop()
 
-    async def call(self, job: Job, apart: Apart) -> None:
+    async def call(self, call: Call, apart: Apart) -> None:
         """Call a handler that is a coroutine function, and pass on its errors.
 
         Args:
@@ -78,11 +78,11 @@ class Invoking:
             TypeError: the handler returned a generator.
         """
         if self._transaction is None and not self._batches:
-            if (returned := await self._begin(self._values_of_one(job))) is not None:
+            if (returned := await self._begin(self._values_of_one(call))) is not None:
                 await self._done(returned)
             return
         began = self._clock()
-        values, records = self._values(job, apart)
+        values, records = self._values(call, apart)
         if self._transaction is None:
             if values is not None:
                 await self._done(await self._begin(values))
@@ -101,9 +101,9 @@ class Invoking:
                     handled = not transaction.open
                     raise
                 handled = True
-                if not job.given_up:
-                    job.due = None  # The timeout ends here, because a slow commit is not the record's fault.
-                    self._on_commit(job, self._clock() - began)
+                if not call.given_up:
+                    call.due = None  # The timeout ends here, because a slow commit is not the record's fault.
+                    self._on_commit(call, self._clock() - began)
         except HoldfastError as error:
             if handled and isinstance(error, _TAKEN):
                 raise RecordTaken(str(error)) from error
@@ -111,7 +111,7 @@ class Invoking:
                 raise CommitFailed(str(error)) from error
             raise
 
-    def call_plain(self, job: Job, apart: Apart) -> None:
+    def call_plain(self, call: Call, apart: Apart) -> None:
         """Call a plain handler in the current thread.
 
         Raises:
@@ -119,7 +119,7 @@ class Invoking:
             TypeError: the handler returned an awaitable or a generator.
             BaseException: any error of the handler.
         """
-        values, _ = self._values(job, apart)
+        values, _ = self._values(call, apart)
         if values is None:
             return
         if not self._arounds:
@@ -164,22 +164,24 @@ class Invoking:
         if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
             raise TypeError(f"{self._handler.name} returned a generator: nothing of it has been done")
 
-    def _values(self, job: Job, apart: Apart) -> tuple[Values | None, list[Record]]:
+    def _values(self, call: Call, apart: Apart) -> tuple[Values | None, list[Record]]:
         """Return the handler's arguments (None: skip the call), and the records that the call completes.
 
         Raises:
             PayloadError: the only record's value is not what the handler takes.
         """
         if not self._batches:
-            return None if job.skip else self._values_of_one(job), [job.record]
+            return None if call.batch[0].skip else self._values_of_one(call), [call.record]
         decode = self._handler.decode
         payloads: list[Any] = []
         handled: list[Record] = []
         done: list[Record] = []
-        for each in job.batch:
+        for each in call.batch:
             if not each.skip:
                 try:
-                    payloads.append(decode(value) if (value := each.record.value) else self._empty(each))
+                    payloads.append(
+                        decode(value) if (value := each.record.value) else self._empty(call, each)
+                    )
                 except PayloadError as error:
                     apart[each] = error
                     if self._in_order:
@@ -187,28 +189,30 @@ class Invoking:
                     continue
                 handled.append(each.record)
             done.append(each.record)
-        return Values(payloads, handled, self._context_of(job), None, self._client) if handled else None, done
+        return Values(
+            payloads, handled, self._context_of(call), None, self._client
+        ) if handled else None, done
 
-    def _values_of_one(self, job: Job) -> Values:
-        record = job.record
-        payload = self._handler.decode(record.value) if record.value else self._empty(job)
-        return Values(payload, record, self._context_of(job), None, self._client)
+    def _values_of_one(self, call: Call) -> Values:
+        record = (job := call.batch[0]).record
+        payload = self._handler.decode(record.value) if record.value else self._empty(call, job)
+        return Values(payload, record, self._context_of(call), None, self._client)
 
-    def _empty(self, job: Job) -> Any:
+    def _empty(self, call: Call, job: Job) -> Any:
         """Return the payload of a record with an empty value."""
-        compacted = job.record.topic in self._connection.compacted_topics
-        job.takes_deletion = self._handler.takes_none and is_deletion(
-            job.record.key, b"", compacted=compacted
-        )
-        return None if job.takes_deletion else self._handler.decode(b"")
+        compacted = job.record.topic in self._member.compacted_topics
+        if self._handler.takes_none and is_deletion(job.record.key, b"", compacted=compacted):
+            call.takes_deletion = True
+            return None
+        return self._handler.decode(b"")
 
-    def _context_of(self, job: Job) -> Context | None:
+    def _context_of(self, call: Call) -> Context | None:
         if not self._wants_context:
             return None
-        records = [each.record for each in job.batch]
-        return Context(self._handler.options.group, job, partial(self._extend, records), self._scope.state)
+        records = [each.record for each in call.batch]
+        return Context(self._handler.options.group, call, partial(self._extend, records), self._scope.state)
 
     def _extend(self, records: Sequence[Record], seconds: float) -> None:
         check_delay(seconds, "seconds")  # The check runs here, so that the handler gets the error.
         for record in records:
-            self._loop.call_soon_threadsafe(self._connection.extend, record, seconds)
+            self._loop.call_soon_threadsafe(self._member.extend, record, seconds)

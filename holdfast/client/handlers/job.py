@@ -1,120 +1,160 @@
-"""Defines the job, one record at a handler, and the decisions of the runner's core."""
+"""Defines the job, the call that handles one or several jobs, and the decisions of the runner's core.
+
+::
+
+    a job:  OPEN -> SETTLED; OPEN -> LEAVING -> SETTLED; OPEN or LEAVING -> LOST
+    a call: RUNNING -> COMMITTING; RUNNING or COMMITTING -> STOPPED; RUNNING -> TIMED_OUT;
+            STOPPED or TIMED_OUT -> ABANDONED
+"""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from contextvars import Context
-from enum import Enum
-from typing import NamedTuple, TypeAlias
+from enum import Enum, auto
+from typing import Any, NamedTuple, TypeAlias
 
-from holdfast.client.handlers.classify import Verdict
+from holdfast.client.consuming.record_states import Obstacle
 from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.subscriber import AnyHandler, Options
+from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import Verdict
+from holdfast.text.places import format_place
 
 #: Identifies records that are handled in order: (topic, partition), optionally followed by a key or offset.
 QueueId: TypeAlias = tuple[str | int | bytes, ...]
 
 
-class Why(Enum):
-    """Names the reasons for cancelling a call."""
+class JobState(Enum):
+    """Says whether the runner still owes a record's outcome."""
 
-    TIMEOUT = "timeout"
-    STOPPED = "stopped"
+    #: The record waits in a queue, or is part of a call.
+    OPEN = auto()
+    #: The record's partition is moving to another member, so the record gets no further call here.
+    LEAVING = auto()
+    #: The broker has taken the record back, so no outcome is reported.
+    LOST = auto()
+    SETTLED = auto()
+
+
+class CallState(Enum):
+    """Says how far a call has come. A call that has ended keeps its last state."""
+
+    RUNNING = auto()
+    #: The handler has returned, and the call waits for its commit without a slot.
+    COMMITTING = auto()
+    #: The call was cancelled by its timeout.
+    TIMED_OUT = auto()
+    #: The call was cancelled at the end of a stop's grace.
+    STOPPED = auto()
+    #: The call did not end when it was cancelled. Its records have their outcomes, but it keeps its slot.
+    ABANDONED = auto()
+
+
+#: In Python 3.11, reading a member of an Enum costs as much as a call.
+OPEN, LOST, RUNNING = JobState.OPEN, JobState.LOST, CallState.RUNNING
+_ACTIVE = RUNNING, CallState.COMMITTING
 
 
 class Job:
-    """Tracks a record from its delivery until it is settled. The first job of a batch stands for the call.
+    """Tracks a record from its delivery until it is settled.
 
     Args:
         most: the size of the largest batch that may contain the record.
-        since: the monotonic time of the record's arrival. A running call is measured from here.
+        since: the monotonic time of the record's arrival.
+        handler: the handler of the record's type, if the member has several.
+        skip: only a transaction is due: the record is redriven for another group, or its type is unknown.
     """
 
-    __slots__ = (
-        "company",
-        "due",
-        "handler",
-        "is_refused",
-        "leaving",
-        "lost",
-        "most",
-        "number",
-        "queue_id",
-        "record",
-        "since",
-        "skip",
-        "takes_deletion",
-        "told",
-        "why",
-        "within",
-    )
+    __slots__ = ("handler", "most", "number", "queue_id", "record", "since", "skip", "state", "verdict")
 
-    def __init__(self, record: Record, queue_id: QueueId, most: int = 1, since: float = 0.0) -> None:
-        self.record = record
-        self.queue_id = queue_id
-        self.most = most
-        self.since = since
+    def __init__(
+        self,
+        record: Record,
+        queue_id: QueueId,
+        most: int,
+        since: float,
+        handler: AnyHandler | None,
+        skip: bool,
+    ) -> None:
+        self.record, self.queue_id, self.most, self.since = record, queue_id, most, since
+        self.handler, self.skip = handler, skip
+        self.state = OPEN
         #: The job's place in the order of arrival.
         self.number = 0
-        #: The handler of the record's type, if the member has several.
-        self.handler: AnyHandler | None = None
-        #: The other jobs of the batch that this job leads, in order.
-        self.company: Sequence[Job] = ()
-        #: The monotonic time at which the call is cancelled or, once cancelled, abandoned.
-        self.due: float | None = None
-        #: The reason why the call was cancelled, if it was.
-        self.why: Why | None = None
-        #: The handler raised ``RetryLater`` for this record alone, so the breaker ignores the failure.
-        self.is_refused = False
-        #: The broker has taken the record back, so no outcome is reported.
-        self.lost = False
-        #: The record's partition is moving to another member.
-        self.leaving = False
-        #: The outcome has been reported, although the call may still run.
-        self.told = False
-        #: The record is settled without a call: it is redriven for another group, or its type is unknown.
-        self.skip = False
-        #: The record is a deletion, and the handler has got None for it.
-        self.takes_deletion = False
-        #: The call's context, which ties log lines about the call to its span.
-        self.within: Context | None = None
-
-    @property
-    def batch(self) -> tuple[Job, ...]:
-        """Return this job and the others of the batch that it leads."""
-        return (self, *self.company)
-
-    @property
-    def given_up(self) -> bool:
-        """Tell whether the job's call was cancelled."""
-        return self.why is not None
-
-    def options(self, member: Options) -> Options:
-        """Return the options of this job's own handler, or else ``member``, the member's options."""
-        return member if self.handler is None else self.handler.options
-
-    def __repr__(self) -> str:
-        return f"<job {self.place}>"
+        #: The outcome that the runner has reported.
+        self.verdict: Verdict | None = None
 
     @property
     def place(self) -> str:
-        """Return the record's place for logs; of a batch, the first record's and the number of others."""
-        record = self.record
-        more = f" and {len(self.company)} more" if self.company else ""
-        return f"{record.topic}[{record.partition}]@{record.offset}{more}"
+        """Return the record's place for logs."""
+        return format_place(*self.record[:3])
+
+
+class Call:
+    """Tracks one call of a handler, with one job or with a batch of jobs that have the same handler.
+
+    Args:
+        since: the monotonic time from which the call's duration is measured.
+    """
+
+    #: The monotonic time at which the call is cancelled or, once cancelled, abandoned.
+    due: float | None = None
+    #: The task that runs the call now, if the handler is a coroutine function.
+    task: asyncio.Task[Any] | None = None
+    #: The call's context, which ties log lines about the call to its span.
+    within: Context | None = None
+    #: The handler has got None for a deletion.
+    takes_deletion = False
+
+    def __init__(self, batch: Sequence[Job], since: float) -> None:
+        self.batch, self.since, self.handler, self.state = batch, since, batch[0].handler, RUNNING
+
+    @property
+    def record(self) -> Record:
+        """Return the call's record, or the first one of its batch."""
+        return self.batch[0].record
+
+    @property
+    def given_up(self) -> bool:
+        """Tell whether the call was cancelled."""
+        return self.state not in _ACTIVE
+
+    @property
+    def lost(self) -> bool:
+        """Tell whether the broker has taken back any of the call's records."""
+        return any(job.state is LOST for job in self.batch)
+
+    @property
+    def place(self) -> str:
+        """Return the first record's place for logs, and the number of other records."""
+        return self.batch[0].place + (f" and {len(self.batch) - 1} more" if len(self.batch) > 1 else "")
+
+    def options(self, member: Options) -> Options:
+        """Return the options of this call's own handler, or else ``member``, the member's options."""
+        return member if self.handler is None else self.handler.options
+
+
+class NotBegun(GivenBack):
+    """Ends a call before it reaches the handler, because the member has named an obstacle."""
+
+    def __init__(self, obstacle: Obstacle) -> None:
+        super().__init__(obstacle.value)
+        self.obstacle = obstacle
 
 
 class Begin(NamedTuple):
     """Tells the runner to call the handler."""
 
-    job: Job
+    call: Call
 
 
 class Cancel(NamedTuple):
     """Tells the runner to cancel a call's task; a thread only sees ``given_up``."""
 
-    job: Job
+    call: Call
 
 
 class Settle(NamedTuple):
@@ -170,7 +210,7 @@ class Warn(NamedTuple):
 
     text: str
     records: tuple[Record, ...] = ()
-    call: Job | None = None
+    call: Call | None = None
 
 
 Decision: TypeAlias = Begin | Cancel | Settle | Pause | Resume | Resize | Assign | Revoke | Leave | Warn

@@ -28,7 +28,6 @@ class _NoRecord:
     """Stands in for the record in the context of a call of ``prune``."""
 
     given_up = lost = False
-    batch = ()
 
     @property
     def record(self) -> NoReturn:

@@ -13,6 +13,7 @@ from operator import attrgetter
 
 from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.job import Job, QueueId
+from holdfast.client.model.types import Record
 
 _NUMBER = attrgetter("number")
 
@@ -25,8 +26,8 @@ class JobQueues:
         waiting: records that are not begun.
     """
 
-    def __init__(self, *, by_partition: bool = False) -> None:
-        self.by_partition = by_partition
+    def __init__(self, ordering: str | None) -> None:
+        self.by_partition, self._by_key = ordering == "partition", ordering == "key"
         #: For each busy queue, the jobs that wait behind its first job.
         self._busy: dict[QueueId, deque[Job] | None] = {}
         #: The jobs that are first in their queues, and wait only for a slot.
@@ -34,6 +35,14 @@ class JobQueues:
         #: The jobs that are held back until their partition is opened.
         self._closed: dict[Partition, list[Job]] = {}
         self.waiting = self._added = self._hurried = 0
+
+    def queue_id(self, record: Record) -> QueueId:
+        """Return the id of a record's queue."""
+        if self.by_partition:
+            return record[:2]
+        if self._by_key and record.key is not None:
+            return record.topic, record.partition, record.key
+        return record[:3]
 
     def hurry(self) -> None:
         """Let the jobs that are here begin without waiting for a full batch."""
@@ -83,13 +92,13 @@ class JobQueues:
         """Tell whether ``take`` would return this job."""
         return bool(self._ready) and self._ready[0] is job
 
-    def take(self) -> Job:
-        """Take the next job to begin; its queue stays busy."""
+    def take(self) -> list[Job]:
+        """Take the next job as a batch of one; its queue stays busy."""
         self.waiting -= 1
-        return self._ready.popleft()
+        return [self._ready.popleft()]
 
-    def take_batch(self, size: int, wait: float, now: float) -> Job | None:
-        """Take the next batch and return its first job; None if all batches may still wait to fill.
+    def take_batch(self, size: int, wait: float, now: float) -> list[Job]:
+        """Take the next batch, which is empty if all batches may still wait to fill.
 
         A full batch does not wait, and neither does a part of a batch that was split.
 
@@ -105,29 +114,30 @@ class JobQueues:
             if job.since + wait <= now or job.most < full or here >= full or job.number <= self._hurried:
                 break
         else:
-            return None
+            return []
         self._ready.remove(job)
-        company: list[Job] = []
+        batch = [job]
         passed: list[Job] = []
-        while queue and len(company) + 1 < job.most:
+        while queue and len(batch) < job.most:
             if queue[0].handler is job.handler and queue[0].most == job.most:
-                company.append(queue.popleft())
+                batch.append(queue.popleft())
             elif queue[0].handler is not job.handler and not self.by_partition:
                 passed.append(queue.popleft())  # Ready jobs are of different queues, so no order is broken.
             else:
                 break
         queue.extendleft(reversed(passed))
-        job.company = company
-        self.waiting -= 1 + len(company)
-        return job
+        self.waiting -= len(batch)
+        return batch
 
     @property
     def oldest(self) -> float:
         """Return the arrival time of the oldest ready job; there must be one."""
         return min(job.since for job in self._ready) if self.by_partition else self._ready[0].since
 
-    def put_back(self, jobs: Sequence[Job]) -> None:
-        """Put taken jobs back at the front. Their queues must still be busy, and with no other job."""
+    def put_back(self, batch: Sequence[Job], jobs: Sequence[Job]) -> None:
+        """Put some jobs of a taken batch back at the front, and free the batch's other queues."""
+        kept = {job.queue_id for job in jobs}
+        self.free([job for job in batch if job.queue_id not in kept])
         self.waiting += len(jobs)
         firsts = []
         for queue_id, some in groupby(jobs, key=lambda job: job.queue_id):
@@ -137,16 +147,17 @@ class JobQueues:
                 self._busy[queue_id] = deque((*rest, *(self._busy[queue_id] or ())))
         self._ready.extendleft(reversed(firsts))
 
-    def free(self, queue_id: QueueId) -> None:
-        """Free a queue whose first job is done, which makes the next one ready."""
-        behind = self._busy[queue_id]
-        if not behind:
-            del self._busy[queue_id]
-        elif self.by_partition:
-            self._ready.append(behind.popleft())
-        else:
-            # Brokers charge an overlong lease to the records that were delivered first, so those begin first.
-            insort(self._ready, behind.popleft(), key=_NUMBER)
+    def free(self, batch: Sequence[Job]) -> None:
+        """Free the queues of a batch that is done, which makes the next job of each ready."""
+        for job in batch[:1] if self.by_partition else batch:
+            behind = self._busy[job.queue_id]
+            if not behind:
+                del self._busy[job.queue_id]
+            elif self.by_partition:
+                self._ready.append(behind.popleft())
+            else:
+                # Brokers charge an overlong lease to the records that came first, so those begin first.
+                insort(self._ready, behind.popleft(), key=_NUMBER)
 
     def trim(self, keep: int, longest_run: int) -> list[Job]:
         """Cut overlong queues to their first job, drop the newest jobs beyond ``keep``, and return both."""
@@ -156,7 +167,7 @@ class JobQueues:
             job = self._ready.pop()
             gone += (job, *self.drop_behind(job.queue_id))
             self.waiting -= 1
-            self.free(job.queue_id)
+            self.free([job])
         return sorted(gone, key=_NUMBER)
 
     def drop_behind(self, queue_id: QueueId) -> Iterable[Job]:
@@ -181,6 +192,10 @@ class JobQueues:
         self.waiting = 0
         return gone
 
+    def remove_partition(self, place: Partition) -> list[Job]:
+        """Remove and return the jobs of a partition."""
+        return self.remove(lambda job: job.record[:2] == place, place if self.by_partition else None)
+
     def remove(self, meant: Callable[[Job], bool], queue_id: QueueId | None) -> list[Job]:
         """Remove and return the matching jobs of one queue, or of all queues if ``queue_id`` is None."""
         if not self.waiting:
@@ -194,7 +209,7 @@ class JobQueues:
         firsts = list(islice(filter(meant, self._ready), None if queue_id is None else 1))
         for job in firsts:
             self._ready.remove(job)
-            self.free(job.queue_id)
+            self.free([job])
         gone += firsts
         for come in self._closed.values():
             gone += filter(meant, come)

@@ -1,4 +1,4 @@
-"""Carries out the core's decisions with tasks and threads, over a connection to a group."""
+"""Carries out the core's decisions with tasks and threads, for one member of a group."""
 
 from __future__ import annotations
 
@@ -6,27 +6,30 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextvars import copy_context
 from functools import partial
 from typing import Any
 
-from holdfast.client.consuming.deliveries import is_behind_break, settled_through
+from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.from_threads import FromThreads
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.consuming.record_states import Obstacle
 from holdfast.client.handlers.calls import Calls
-from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.failure_log import FailureLog
-from holdfast.client.handlers.group_connection import GroupConnection
 from holdfast.client.handlers.hooks import LEAST, Hooks, Partition
 from holdfast.client.handlers.invoking import Apart, Invoking, OpenTransaction
 from holdfast.client.handlers.job import (
+    LOST,
     Assign,
     Begin,
+    Call,
+    CallState,
     Cancel,
     Decision,
-    Job,
     Leave,
+    NotBegun,
     Pause,
     Resize,
     Resume,
@@ -44,17 +47,20 @@ from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timer, Timers
 from holdfast.client.handlers.unknown_types import UnknownTypes
-from holdfast.client.model.events import ReplayOffered
-from holdfast.client.model.handler_errors import LeaseOverdue, LeaseUnconfirmed, PayloadError, RunBroken
+from holdfast.client.model.events import (
+    Assigned,
+    Disconnected,
+    Lost,
+    ReplayOffered,
+    Revoking,
+    SubscriptionEvent,
+    Welcomed,
+)
+from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.worker_states import WorkerState, WorkerStatus
-from holdfast.errors import (
-    HoldfastError,
-    InternalError,
-    InvalidArgumentError,
-    UnknownReplayError,
-)
+from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError, UnknownReplayError
 
 logger = logging.getLogger(__name__)
 
@@ -68,10 +74,11 @@ _REPLAY_TURN = 0.0002
 _ACK_TIMEOUT = 30.0
 #: The seconds to wait at the end for calls that ignore their cancellation, and for brokers after ``abort``.
 _LAST_WAIT = 1.0
+_ABANDONED = CallState.ABANDONED
 
 
 class Runner:
-    """Calls a handler with the records of a connection, until it is stopped.
+    """Calls a handler with the records of a member, until it is stopped.
 
     Each call starts with the context variables of the code that made the runner.
 
@@ -83,7 +90,6 @@ class Runner:
         live: the runner of the live records, if this one runs a replay beside it.
         scope: what the handlers of the worker share.
         process: the runners that pause while a suspect runs. By default these are this runner and ``live``.
-        on_begin: is told of each call before it begins.
 
     Attributes:
         joined: the group has accepted this member, and the connection has not failed since.
@@ -96,7 +102,7 @@ class Runner:
     def __init__(
         self,
         handler: Handler[Any, Any],
-        connection: GroupConnection,
+        member: Membership,
         *,
         transaction: OpenTransaction | None = None,
         timers: Timers | None = None,
@@ -105,17 +111,15 @@ class Runner:
         live: Runner | None = None,
         scope: Scope | None = None,
         process: Process | None = None,
-        on_begin: Callable[[Job], None] | None = None,
     ) -> None:
         self.handler = handler
         self.joined = False
-        self._connection = connection
-        self._once = handler.options.semantics == "exactly_once"
-        if self._once and transaction is None:
+        self._member = member
+        once = handler.options.semantics == "exactly_once"
+        if once and transaction is None:
             raise InvalidArgumentError(f"{handler!r} needs transactions", metadata={"field": "transaction"})
         self._batches = handler.options.batch is not None
         self._live = live
-        self._on_begin = on_begin
         #: The runner that shares the slots with this one, while there is one.
         self._beside = live
         unknown = UnknownTypes(handler)
@@ -133,19 +137,18 @@ class Runner:
         )
         self._spans = Spans(handler.options.group, links=links)
         self._loop = asyncio.get_running_loop()
-        self._from_threads = FromThreads(connection, self._loop.call_soon_threadsafe)
+        self._from_threads = FromThreads(member, self._loop.call_soon_threadsafe)
         self._timers: Timers = timers or self._loop
-        opens = transaction if self._once else None
+        opens = transaction if once else None
         self._invoking = {
-            each: Invoking(each, connection, opens, scope or Scope(), self._timers.time, self._commits)
+            each: Invoking(each, member, opens, scope or Scope(), self._timers.time, self._commits)
             for each in {handler, *handler.parts}
         }
         self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy, unknown)
         process = live._solo.process if live else process or Process()
-        self._solo: Solo = Solo(process, self._core, connection, self._timers, self._do, self._spawn)
+        self._solo: Solo = Solo(process, self._core, member, self._timers, self._do, self._spawn)
         self._lease_warnings = LogLimit(1)
         self._side_tasks: set[asyncio.Task[None]] = set()
-        self._lease_wait: asyncio.Task[None] | None = None
         self._calls = Calls(handler.name, self._timers)
         self._hooks = Hooks(
             handler.options.on_assigned,
@@ -167,16 +170,14 @@ class Runner:
             calls=self._calls,
             timers=self._timers,
             spawn=self._spawn,
-            committed=lambda: connection.committed,
+            committed=lambda: member.committed,
         )
         #: Calls run in copies of the creator's context, which keeps their variables apart.
         self._context = copy_context()
-        #: The begun jobs that wait for a free worker task.
-        self._begun: deque[Job] = deque()
+        #: The begun calls that wait for a free worker task.
+        self._begun: deque[Call] = deque()
         self._idle: deque[asyncio.Future[None]] = deque()
         self._workers: list[asyncio.Task[None]] = []
-        #: Maps each running call to its worker task.
-        self._at: dict[Job, asyncio.Task[Any]] = {}
         self._main: asyncio.Task[Any] | None = None
         self._closing = False
         self._at_once = False
@@ -233,8 +234,7 @@ class Runner:
             self._solo.end()
             if self._timer is not None:
                 self._timer.cancel()
-            tasks = [reader, *self._workers, *filter(None, [self._lease_wait, self._solo.task])]
-            tasks += self._side_tasks
+            tasks = [reader, *self._workers, *self._side_tasks, *filter(None, [self._solo.task])]
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=_LAST_WAIT)
@@ -266,7 +266,7 @@ class Runner:
         """Leave the group once the outcomes are durable; after ``abort``, wait only briefly."""
         try:
             async with asyncio.timeout(_LAST_WAIT if self._at_once else None) as self._leaving:
-                await self._connection.close()
+                await self._member.close()
         except TimeoutError:
             text = "%s: the brokers did not answer at shutdown; unconfirmed records are delivered again"
             logger.warning(text, self.handler.name)
@@ -280,40 +280,34 @@ class Runner:
         self._side_tasks.add(task := self._spawn(work))
         task.add_done_callback(self._side_tasks.discard)
 
-    def welcomed(self) -> None:
-        """Adopt the group's retry and dead-letter policy after joining."""
-        self.joined = True
-        if self._connection.definition is not None:
-            self._core.policy.learn(self._connection.definition)
-
     def set_commits(self, *, free_slots: bool) -> None:
         """Say whether a call may give up its slot while it waits for its commit."""
         self._core.commits_free_slots = free_slots
 
-    def lost(self, topic: str, partition: int, offset: int) -> None:
-        """Drop a record that was taken from this member."""
-        self._do(self._core.lost(topic, partition, offset))
-
-    def assigned(self, fences: Mapping[Partition, int]) -> None:
-        """Take a new assignment: this member's partitions, each with its fence."""
-        self._do(self._core.assigned(fences))
-
-    def revoke(self, topic: str, partition: int, within: float = 0.0) -> None:
-        """Hand a partition over to another member in at most ``within`` seconds."""
-        self.take_settled()
-        self._do(self._core.revoke(topic, partition, self._timers.time(), within))
+    def hear(self, event: SubscriptionEvent) -> None:
+        """Act on an event of the member."""
+        match event:
+            case Lost():
+                self._do(self._core.lost(event.topic, event.partition, event.offset))
+            case Assigned():
+                self._do(self._core.assigned(event.fences))
+            case Revoking():
+                self.take_settled()
+                for place in event.partitions:
+                    self._do(self._core.revoke(*place, self._timers.time(), event.within))
+            case Welcomed() | Disconnected():
+                self.joined = isinstance(event, Welcomed)
+                if self._member.definition is not None:
+                    self._core.policy.learn(self._member.definition)
+            case ReplayOffered() if self.replays is not None:
+                self.replays.offered(event)
+            case ReplayOffered(name="") if self._live is not None and self._live.replays is not None:
+                self._live.replays.finished()
 
     def take_settled(self) -> None:
         """Queue the at-most-once records that have arrived, because no other member will get them."""
         if self.handler.options.settled_before:
-            self._deliver(list(iter(self._connection.take_one, None)))
-
-    def offered(self, offer: ReplayOffered) -> None:
-        """Take the live group's offer of a named replay, or the news that this runner's replay is done."""
-        if self.replays is not None:
-            self.replays.offered(offer)
-        elif self._live is not None and self._live.replays is not None and not offer.name:
-            self._live.replays.finished()
+            self._deliver(list(iter(self._member.take_one, None)))
 
     def _share_slots(self, replay: Runner | None) -> None:
         self._beside, self._core.beside = replay, None if replay is None else replay._core
@@ -324,12 +318,12 @@ class Runner:
 
     def _let_go(self, partition: Partition) -> None:
         if self._core.parted(partition):
-            self._connection.let_go(*partition)
+            self._member.let_go(*partition)
 
     @property
     def ack_timeout(self) -> float:
         """Return the seconds of silence after which brokers take the records back."""
-        definition = self._connection.definition
+        definition = self._member.definition
         if definition is None:
             return self.handler.options.ack_timeout or _ACK_TIMEOUT
         return definition.ack_timeout_ms / 1000
@@ -337,7 +331,7 @@ class Runner:
     @property
     def busy(self) -> int:
         """Return the number of running calls, those of a replay included."""
-        return self._core.busy + (0 if self._beside is None else self._beside._core.busy)
+        return len(self._core.calls) + (0 if self._beside is None else len(self._beside._core.calls))
 
     @property
     def status(self) -> WorkerStatus:
@@ -351,7 +345,7 @@ class Runner:
             return WorkerStatus(WorkerState.WAITING, "on_assigned fails, or takes long")
         if not self.joined:
             return WorkerStatus(WorkerState.WAITING, f"it is not in its group {options.group}")
-        if self._connection.absent_topics.issuperset(options.topics):
+        if self._member.absent_topics.issuperset(options.topics):
             return WorkerStatus(WorkerState.WAITING, "all its topics were deleted, or removed from its group")
         return status
 
@@ -363,7 +357,7 @@ class Runner:
                 while self._core.room < 1:
                     self._room.clear()
                     await self._room.wait()
-                records = await self._connection.take(self._core.room)
+                records = await self._member.take(self._core.room)
                 if not records:
                     break
                 self._deliver(records)
@@ -377,12 +371,12 @@ class Runner:
         self.stop(0.0)
 
     def _deliver(self, records: list[Record]) -> None:
-        selected = self._connection.broker_selects_copies
+        selected = self._member.broker_selects_copies
         self._do(self._core.deliver(records, self._timers.time(), selected=selected))
 
     # -- decisions out --------------------------------------------------------------------
 
-    def _do(self, decisions: list[Decision], ended: Job | None = None) -> None:
+    def _do(self, decisions: list[Decision], ended: Call | None = None) -> None:
         """Carry out the core's decisions, then offer free slots to the live and the replay runner."""
         self._carry_out(decisions, ended)
         if self._beside is not None:
@@ -390,7 +384,7 @@ class Runner:
             for runner in (live, replay):
                 runner._carry_out(runner._core.fill(self._timers.time()))
 
-    def _carry_out(self, decisions: list[Decision], ended: Job | None = None) -> None:
+    def _carry_out(self, decisions: list[Decision], ended: Call | None = None) -> None:
         """Carry out the core's decisions, and set the timer for its next deadline.
 
         Args:
@@ -400,23 +394,21 @@ class Runner:
             match decision:
                 # These two cases run for every record, and a pattern that captures fields is slow.
                 case Settle():
-                    self._tell(decision.record, decision.verdict)
+                    self._member.settle(decision.record, decision.verdict)
                 case Begin():
-                    self._begin(decision.job)
-                case Cancel(job):
-                    task = self._at.get(job)
-                    if task is not None:
-                        task.cancel()
+                    self._begin(decision.call)
+                case Cancel(call) if call.task is not None:
+                    call.task.cancel()
                 case Pause(breaker):
-                    self._connection.pause(breaker=breaker)
+                    self._member.pause(breaker=breaker)
                 case Resume(limit):
-                    self._connection.resume(limit)
+                    self._member.resume(limit)
                 case Resize(count):
-                    self._connection.set_max_in_flight(count)
-                case Warn(text, records, call):
-                    self._failure_log.warn(text, records, call or ended)
-                    if call is not None:
-                        self._failure_log.abandoned(call, decisions)
+                    self._member.set_max_in_flight(count)
+                case Warn(text, records, abandoned):
+                    self._failure_log.warn(text, records, abandoned or ended)
+                    if abandoned is not None:
+                        self._failure_log.abandoned(abandoned)
                 case Assign(partitions):
                     self._hooks.assigned(partitions)
                 case Revoke(partition, until):
@@ -447,70 +439,53 @@ class Runner:
         self._timer, self._timer_at = None, math.inf
         self._do(self._core.tick(self._timers.time()))
 
-    def _tell(self, record: Record, verdict: Verdict) -> None:
-        connection = self._connection
-        match verdict.outcome:
-            case Outcome.ACK:
-                if not self._once:  # In an exactly-once group, the commit has settled the record.
-                    connection.ack(record)
-            case Outcome.RETRY:
-                connection.nack(record, verdict.delay, verdict.error)
-            case Outcome.REJECT:
-                connection.reject(record, verdict.error)
-            case Outcome.PARK:
-                connection.park(record, verdict.delay, verdict.error)
-            case Outcome.RELEASE:
-                connection.release(record)
-
-    def _begin(self, job: Job) -> None:
-        if self._on_begin is not None:
-            self._on_begin(job)
-        if not (job.handler or self.handler).signature.is_async:
-            for each in job.batch:  # The handler may settle its record itself, from its thread.
+    def _begin(self, call: Call) -> None:
+        if not (call.handler or self.handler).signature.is_async:
+            for each in call.batch:  # The handler may settle its record itself, from its thread.
                 each.record = settled_through(each.record, self._from_threads)
-            self._threads.submit(partial(self._context.copy().run, self._call_in_thread, job))
+            self._threads.submit(partial(self._context.copy().run, self._call_in_thread, call))
             return
-        self._begun.append(job)
+        self._begun.append(call)
         while self._idle:
             waiter = self._idle.popleft()
             if not waiter.done():
                 waiter.set_result(None)
                 return
-        if len(self._workers) < self.handler.options.concurrency + len(self._core.committing):
+        if len(self._workers) < self.handler.options.concurrency + len(self._core.commit_seconds):
             self._workers.append(self._spawn(self._work()))
 
-    def _commits(self, job: Job, seconds: float) -> None:
-        if self._core.commits(job, seconds, now := self._timers.time()):
+    def _commits(self, call: Call, seconds: float) -> None:
+        if self._core.commits(call, seconds, now := self._timers.time()):
             # Timers and log lines of other records must not inherit this call's span.
             self._context.run(self._do, self._core.fill(now))
 
-    def _ended(self, job: Job, error: BaseException | None, apart: Apart) -> None:
-        if error is None and not apart and not job.told:
-            self._do(self._core.ended(job, None, self._timers.time()))
+    def _ended(self, call: Call, error: BaseException | None, apart: Apart) -> None:
+        core, log = self._core, self._failure_log
+        if error is None and not apart and call.state is not _ABANDONED:
+            self._do(core.ended(call, None, self._timers.time()))
             return
         if error is not None and not isinstance(error, Exception | asyncio.CancelledError):
             self._fail(error)
-        if isinstance(error, LeaseUnconfirmed) and not (self._core.awaits_leases or self._closing):
-            self._core.awaits_leases = True
-            self._lease_wait = self._spawn(self._wait_for_leases())
-        late, halved = job.told, error is not None and self._core.halves(job, error)
-        decisions = self._core.ended(job, error, self._timers.time(), apart)
-        if late:
-            if not self._core.left:
-                self._failure_log.ended_late(job)
-        elif isinstance(error, LeaseUnconfirmed | LeaseOverdue | RunBroken):
+        did_wait, is_halved = core.awaits_leases, error is not None and core.halves(call, error)
+        decisions = core.ended(call, error, self._timers.time(), apart)
+        if core.awaits_leases and not (did_wait or self._closing):
+            self.in_background(self._wait_for_leases())
+        if call.state is _ABANDONED:
+            if not core.left:
+                log.ended_late(call)
+        elif isinstance(error, NotBegun):
             if self._lease_warnings.allows(self._timers.time()):
-                logger.warning("%s: %s %s", self.handler.name, job.place, error)
-        elif error is not None and halved:
-            self._failure_log.halved(job, error)
+                logger.warning("%s: %s %s", self.handler.name, call.place, error)
+        elif error is not None and is_halved:
+            log.halved(call, error)
         else:
-            for each, unfit in apart.items():
-                self._failure_log.unfit(job, each, unfit, decisions)
+            for job, unfit in apart.items():
+                log.unfit(call, job, unfit)
             if isinstance(error, PayloadError):
-                self._failure_log.unfit(job, job, error, decisions)
+                log.unfit(call, call.batch[0], error)
             elif error is not None:
-                self._failure_log.failed(job, error, decisions, apart)
-        self._do(decisions, job)
+                log.failed(call, error, apart)
+        self._do(decisions, call)
 
     def _fail(self, error: BaseException) -> None:
         self._failure = self._failure or error
@@ -518,39 +493,34 @@ class Runner:
 
     # -- calls --------------------------------------------------------------------------
 
-    def _check_lease(self, job: Job) -> None:
-        """Cancel a call before it begins if the lease of one of its records may have run out."""
-        is_confirmed = self._connection.may_begin()
-        for each in job.batch if job.company else (job,):
-            if each.lost or not is_confirmed:
-                raise LeaseUnconfirmed("is not begun until the leader confirms its lease")
-            if self._connection.is_overdue(each.record):
-                raise LeaseOverdue("is given back, because it has waited here for the group's max_lease")
-            if self.handler.options.ordering == "key" and is_behind_break(each.record):
-                raise RunBroken("is given back, because an earlier record of its key has to come first")
+    def _check(self, call: Call) -> None:
+        """End a call before it begins if the member names an obstacle for one of its records."""
+        for each in call.batch:
+            obstacle = Obstacle.UNCONFIRMED if each.state is LOST else self._member.obstacle(each.record)
+            if obstacle is not None:
+                raise NotBegun(obstacle)
 
     async def _wait_for_leases(self) -> None:
         try:
-            if await self._connection.wait_for_leases():
-                self._core.awaits_leases = False
-                self._do(self._core.fill(self._timers.time()))
+            if await self._member.wait_for_leases():
+                self._do(self._core.leases_confirmed(self._timers.time()))
                 return
         except HoldfastError as error:
             self._fail(error)
         self.stop()  # ``_read`` does not notice a closed connection while the queues are full.
 
-    def _call_in_thread(self, job: Job) -> None:
+    def _call_in_thread(self, call: Call) -> None:
         error: BaseException | None = None
         apart: Apart = {}
         try:
-            self._check_lease(job)
-            with self._spans.around(job):
-                job.within = copy_context()
-                self._invoking[job.handler or self.handler].call_plain(job, apart)
+            self._check(call)
+            with self._spans.around(call):
+                call.within = copy_context()
+                self._invoking[call.handler or self.handler].call_plain(call, apart)
         except BaseException as raised:  # noqa: BLE001  (whatever it is, the record needs its outcome)
             error = raised
         try:
-            self._loop.call_soon_threadsafe(self._ended, job, error, apart, context=self._context)
+            self._loop.call_soon_threadsafe(self._ended, call, error, apart, context=self._context)
         except RuntimeError:
             logger.debug("%s ended after its loop was closed", self.handler.name)
 
@@ -566,37 +536,40 @@ class Runner:
             while not self._begun:
                 await self._rest(me)
             await self._handle(self._begun.popleft(), me)
-            now = self._loop.time()
-            if now - turned > (_TURN if self._live is None else _REPLAY_TURN):
+            if self._loop.time() - turned > (_TURN if self._live is None else _REPLAY_TURN):
                 await asyncio.sleep(0)
-                turned = now
+                turned = self._loop.time()  # The turns of other tasks do not count as this one's.
 
-    async def _handle(self, job: Job, me: asyncio.Task[Any]) -> None:
+    async def _handle(self, call: Call, me: asyncio.Task[Any]) -> None:
         error: BaseException | None = None
         apart: Apart = {}
-        self._at[job] = me
+        call.task = me
         try:
-            self._check_lease(job)
-            if job.given_up:
+            self._check(call)
+            if call.given_up:
                 raise asyncio.CancelledError
-            with self._spans.around(job):
-                job.within = copy_context()
-                await in_own_context(self._invoking[job.handler or self.handler].call(job, apart))
+            invoking = self._invoking[call.handler or self.handler]
+            if self._spans.is_off:
+                await in_own_context(invoking.call(call, apart))
+            else:
+                with self._spans.around(call):
+                    call.within = copy_context()
+                    await in_own_context(invoking.call(call, apart))
         except GeneratorExit:
             raise
         except BaseException as raised:  # noqa: BLE001  (whatever it is, the record needs its outcome)
             error = raised
         finally:
-            del self._at[job]
+            call.task = None
         torn_down = self._torn_down(me)
         if torn_down:
             self.stop(0.0)
-        self._ended(job, error, apart)
+        self._ended(call, error, apart)
         if torn_down:
             raise asyncio.CancelledError
 
     async def _rest(self, me: asyncio.Task[Any]) -> None:
-        """Wait for the next job."""
+        """Wait for the next call."""
         waiter = self._loop.create_future()
         self._idle.append(waiter)
         try:

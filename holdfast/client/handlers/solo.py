@@ -14,9 +14,9 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.group_connection import GroupConnection
-from holdfast.client.handlers.job import Decision, Job
+from holdfast.client.handlers.job import LOST, Decision, Job
 from holdfast.client.handlers.timers import Timers
 from holdfast.errors import HoldfastError
 
@@ -78,7 +78,7 @@ class Solo:
         self,
         process: Process,
         core: RunnerCore,
-        connection: GroupConnection,
+        member: Membership,
         timers: Timers,
         do: Callable[[list[Decision]], None],
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
@@ -87,7 +87,7 @@ class Solo:
         self.core = core
         self.loop = asyncio.get_running_loop()
         self.task: asyncio.Task[None] | None = None
-        self._connection = connection
+        self._member = member
         self._timers = timers
         self._do = do
         self._spawn = spawn
@@ -97,7 +97,8 @@ class Solo:
         """Join the runners of the process."""
         with self.process.lock:
             self.process.runners.append(self)
-            self.core.is_held = self.process.is_held
+            is_held = self.process.is_held
+        self._do(self.core.hold(self._timers.time(), is_held=is_held))
 
     def end(self) -> None:
         """Leave the runners of the process. The caller cancels ``task``."""
@@ -108,9 +109,8 @@ class Solo:
 
     def follow(self) -> None:
         """Pause or resume the runner, as the process says."""
-        self.core.is_held = self.process.is_held
         self._changed.set()
-        self._do(self.core.fill(self._timers.time()))
+        self._do(self.core.hold(self._timers.time(), is_held=self.process.is_held))
 
     def look(self) -> None:
         """Act on a change of the core: report that its calls have ended, or line up for its suspect."""
@@ -154,7 +154,7 @@ class Solo:
             logger.warning(text, job.place, patience)
             return False
         logger.info("%s may have killed workers, so it runs alone", job.place)
-        self._connection.extend(job.record, 0)
+        self._member.extend(job.record, 0)
         is_announced = await self._is_confirmed()
         if core.suspect is job and is_announced:
             self._do(core.begin_suspect(self._timers.time()))
@@ -169,7 +169,7 @@ class Solo:
         """Wait until a suspect's call ends, or its lease does, after which no crash is charged to it."""
         is_first = True
         while not await self._until(lambda: not self.core.at_work, PATIENCE):
-            if job.lost or self._connection.is_overdue(job.record):
+            if job.state is LOST or self._member.is_overdue(job.record):
                 return
             if is_first:
                 logger.warning("%s still runs alone, and the other handlers of this process wait", job.place)
@@ -177,7 +177,7 @@ class Solo:
 
     async def _is_confirmed(self) -> bool:
         try:
-            await self._connection.settled(PATIENCE)
+            await self._member.settled(PATIENCE)
         except HoldfastError as error:
             logger.warning("the leader did not answer about a record that runs alone: %s", error)
             return False

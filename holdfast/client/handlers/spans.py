@@ -11,7 +11,7 @@ from opentelemetry import trace
 from opentelemetry.context import attach, detach
 from opentelemetry.trace import Link, SpanKind, StatusCode, get_current_span, set_span_in_context
 
-from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.job import Call
 from holdfast.client.model.types import Record
 from holdfast.client.telemetry.metrics import ClientMetrics, client_metrics
 from holdfast.headers import REDRIVE_COUNT, TRACEPARENT, TRACESTATE
@@ -46,28 +46,29 @@ class Spans:
         wanted = not isinstance(provider, trace.ProxyTracerProvider | trace.NoOpTracerProvider)
         self._tracer = provider.get_tracer("holdfast") if wanted else None
         self._metrics = client_metrics()
+        self.is_off = self._tracer is None and self._metrics is None
         self._roots = _ROOTS
         self._calls = 0
         self._refill_at = 0.0
         #: The headers of the last span that was not sampled, and the span. Threads share this one tuple.
         self._last: tuple[bytes | None, bytes | None, trace.Span] = None, None, trace.INVALID_SPAN
 
-    def around(self, job: Job) -> AbstractContextManager[None]:
+    def around(self, call: Call) -> AbstractContextManager[None]:
         """Return a context manager that makes a call's span current and measures the call."""
-        span = _NOTHING if self._tracer is None else self._span(self._tracer, job)
+        span = _NOTHING if self._tracer is None else self._span(self._tracer, call)
         return (
-            span if self._metrics is None else _Measured(self._metrics, self._group, job.record.topic, span)
+            span if self._metrics is None else _Measured(self._metrics, self._group, call.record.topic, span)
         )
 
-    def _span(self, tracer: trace.Tracer, job: Job) -> AbstractContextManager[None]:
-        if not job.company and not self._links:
-            published = job.record.header(TRACEPARENT) if job.record.headers else None
+    def _span(self, tracer: trace.Tracer, call: Call) -> AbstractContextManager[None]:
+        if len(call.batch) == 1 and not self._links:
+            published = call.record.header(TRACEPARENT) if call.record.headers else None
             if published is None:
                 if not self._may_begin():
                     return _NOTHING
-            elif span := self._unsampled(published, job.record):
+            elif span := self._unsampled(published, call.record):
                 return _Within(span)
-        return self._begin(tracer, job)
+        return self._begin(tracer, call)
 
     def _unsampled(self, traceparent: bytes, record: Record) -> trace.Span | None:
         """Return a span that passes on the context of an unsampled trace; None for any other trace."""
@@ -98,10 +99,10 @@ class Spans:
         self._calls += 1
         return self._calls <= self._roots
 
-    def _begin(self, tracer: trace.Tracer, job: Job) -> AbstractContextManager[None]:
-        record = job.record
-        published = [context for each in job.batch if (context := each.record.trace_context()) is not None]
-        parent = published[0] if published and not job.company and not self._links else None
+    def _begin(self, tracer: trace.Tracer, call: Call) -> AbstractContextManager[None]:
+        record = call.record
+        published = [context for each in call.batch if (context := each.record.trace_context()) is not None]
+        parent = published[0] if published and len(call.batch) == 1 and not self._links else None
         # If the publish is the parent, link to the application's current span. Otherwise link to the
         # publishes.
         linked = [get_current_span(each) for each in published] if parent is None else [get_current_span()]
@@ -116,8 +117,8 @@ class Spans:
             "messaging.holdfast.offset": record.offset,
             "messaging.holdfast.attempt": record.attempt,
         }
-        if job.company:
-            attributes["messaging.batch.message_count"] = len(job.batch)
+        if len(call.batch) > 1:
+            attributes["messaging.batch.message_count"] = len(call.batch)
         redrives = _redrives(record)
         if redrives:
             attributes["messaging.holdfast.redrives"] = redrives

@@ -27,15 +27,7 @@ from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scope import Scope
 from holdfast.client.handlers.solo import Process
 from holdfast.client.handlers.subscriber import Handler, Options
-from holdfast.client.model.events import (
-    Assigned,
-    Disconnected,
-    Lost,
-    ReplayOffered,
-    Revoking,
-    SubscriptionEvent,
-    Welcomed,
-)
+from holdfast.client.model.events import ReplayOffered, SubscriptionEvent, Welcomed
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.merged_commits import MergedCommits
@@ -113,11 +105,22 @@ class Starter:
         options, now_us = handler.options, self.wall_us()
         event_log = EventLog(options.group, asyncio.get_running_loop().time)
         peers = [other.options for other in beside if other.options.group == options.group]
+        setup = GroupSetup(
+            handler,
+            self.make_dead_letter_topic,
+            self.pause,
+            alone=len(peers) == len(beside),
+            now_us=now_us,
+            routes=self.routes,
+            peers=peers,
+            lock=self.locks.setdefault(options.group, asyncio.Lock()),
+            on_created=lambda: self._log_creation(options.group),
+            join_once=partial(self._join_once, options.group),
+        )
 
         def heard(event: SubscriptionEvent) -> None:
             event_log.hear(event)
-            if isinstance(event, Welcomed) and replay is None and connection.definition is not None:
-                has = connection.definition
+            if isinstance(event, Welcomed) and replay is None and (has := member.definition) is not None:
                 for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):
                     event_log.warn_once(note)
                 runner.in_background(self._warn_of_routes(has, event_log))
@@ -126,17 +129,17 @@ class Starter:
                     runner.in_background(self._log_creation(options.group))
             if isinstance(event, Welcomed) and options.semantics == "exactly_once" and not options.is_serial:
                 runner.in_background(self._free_slots(runner))
-            _pass_on(event, runner)
+            runner.hear(event)
 
-        async def recover(brokers: Connection, error: HoldfastError) -> bus_pb2.GroupDefinition | None:
-            wanted = await setup.recover(brokers, error)
-            connection.link.core.hello.must_exist = not setup.creates_by_joining
-            return wanted
+        async def recover(
+            brokers: Connection, error: HoldfastError
+        ) -> tuple[bus_pb2.GroupDefinition | None, bool]:
+            return await setup.recover(brokers, error), not setup.creates_by_joining
 
         def join_replay(offer: ReplayOffered) -> Runner:
-            return self.start(handler.for_replays or handler, connection.member_id, None, offer, runner)
+            return self.start(handler.for_replays or handler, member.member_id, None, offer, runner)
 
-        connection = self.join(
+        member = self.join(
             options.group,
             options.definition(now_us),
             takes_replays=handler.for_replays is not None,
@@ -156,27 +159,15 @@ class Starter:
             announces_suspects=True,
             must_exist=True,
             on_event=heard,
+            on_refusal=recover if replay is None else None,
         )
         if replay is None:
             logger.info("group %s: starting %s on %s", options.group, handler.name, ", ".join(options.topics))
             for note in overruled_options(handler, peers):
                 event_log.warn_once(note)
-            setup = GroupSetup(
-                handler,
-                self.make_dead_letter_topic,
-                self.pause,
-                alone=len(peers) == len(beside),
-                now_us=now_us,
-                routes=self.routes,
-                peers=peers,
-                lock=self.locks.setdefault(options.group, asyncio.Lock()),
-                on_created=lambda: self._log_creation(options.group),
-                join_once=partial(self._join_once, options.group),
-            )
-            connection.on_refusal = recover
         runner = self.make_runner(
             handler,
-            connection,
+            member,
             transaction=partial(self._transaction, MergedCommits(self.transaction)),
             links=self.links,
             join_replay=join_replay if handler.for_replays else None,
@@ -286,23 +277,6 @@ class Starter:
 def dead_letter_bytes(max_record_bytes: int) -> int:
     """Return the record size limit of a dead-letter topic, given that of its source. 0 is the default."""
     return max_record_bytes + _DEAD_LETTER_ROOM if max_record_bytes else 0
-
-
-def _pass_on(event: SubscriptionEvent, runner: Runner) -> None:
-    """Pass a member's event on to its runner, if it matters there."""
-    if isinstance(event, Lost):
-        runner.lost(event.topic, event.partition, event.offset)
-    elif isinstance(event, Assigned):
-        runner.assigned(event.fences)
-    elif isinstance(event, Welcomed):
-        runner.welcomed()
-    elif isinstance(event, Disconnected):
-        runner.joined = False
-    elif isinstance(event, ReplayOffered):
-        runner.offered(event)
-    elif isinstance(event, Revoking):
-        for topic, partition in event.partitions:
-            runner.revoke(topic, partition, event.within)
 
 
 @asynccontextmanager

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import asyncio
 
-from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, cut, explicit, traced
+from holdfast.client.handlers.classify import classify, cut, explicit, traced
 from holdfast.client.handlers.hooks import Partition
-from holdfast.client.handlers.job import Decision, Job, Warn, Why
+from holdfast.client.handlers.job import Call, CallState, Decision, Warn
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import ACK, RELEASE, Outcome, Verdict
 from holdfast.conditions.deletions import PARSER_ERRORS
 from holdfast.errors import HoldfastError
 from holdfast.text.places import format_place
@@ -55,55 +56,55 @@ class Verdicts:
         #: The partitions for which the warning about parking rejected records has been logged.
         self._said: set[Partition] = set()
 
-    def of(self, job: Job, error: BaseException | None, *, stopping: bool) -> Verdict:
-        """Return the verdict for a call that returned, or raised ``error``.
+    def of(self, call: Call, error: BaseException, *, stopping: bool) -> Verdict:
+        """Return the verdict for a call that raised ``error``.
 
         A cancellation can cause any error, so only an explicit verdict overrides the cancellation's cause.
         """
-        return DONE if error is None else traced(self._of_error(job, error, stopping=stopping), error)
+        return traced(self._of_error(call, error, stopping=stopping), error)
 
-    def _of_error(self, job: Job, error: BaseException, *, stopping: bool) -> Verdict:
-        if self.unsure(job, error):
-            return LET_GO
+    def _of_error(self, call: Call, error: BaseException, *, stopping: bool) -> Verdict:
+        if self.unsure(call, error):
+            return RELEASE
         said = explicit(error)
         if said is not None:
             return said
-        if job.why is Why.STOPPED:
-            return LET_GO
-        if job.why is Why.TIMEOUT:
-            return self.timed_out(job)
-        if isinstance(error, asyncio.CancelledError) and (job.lost or stopping):
-            return LET_GO
-        options = job.options(self._options)
+        if call.state is CallState.STOPPED:
+            return RELEASE
+        if call.state is CallState.TIMED_OUT:
+            return self.timed_out(call)
+        if isinstance(error, asyncio.CancelledError) and (call.lost or stopping):
+            return RELEASE
+        options = call.options(self._options)
         verdict = classify(error, options.fatal, options.classify)
-        if job.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
+        if call.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
             # The handler accepts deletions, so prefix the error, or the broker would skip this deletion.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
         return verdict
 
-    def timed_out(self, job: Job) -> Verdict:
+    def timed_out(self, call: Call) -> Verdict:
         """Return the verdict for a call that timed out."""
-        return Verdict(Outcome.RETRY, f"timeout: not done within {job.options(self._options).timeout:g} s")
+        return Verdict(Outcome.RETRY, f"timeout: not done within {call.options(self._options).timeout:g} s")
 
-    def unsure(self, job: Job, error: BaseException) -> bool:
+    def unsure(self, call: Call, error: BaseException) -> bool:
         """Tell whether a batch failed without showing which record is at fault.
 
         An at-most-once batch is never retried, so all its records count as failed.
         """
-        if not job.company or self._options.settled_before:
+        if len(call.batch) == 1 or self._options.settled_before:
             return False
-        if job.why is Why.STOPPED or isinstance(error, GivenBack):
+        if call.state is CallState.STOPPED or isinstance(error, GivenBack):
             return False
         return not (isinstance(error, HoldfastError) and error.retriable)
 
     def possible(self, record: Record, verdict: Verdict, out: list[Decision]) -> Verdict:
         """Adapt a verdict to the group: ack if at most once; park a reject without a dead-letter topic."""
         if verdict.outcome is Outcome.ACK:
-            return verdict
+            return ACK
         place = format_place(record.topic, record.partition, record.offset)
         if self._options.settled_before:
             out.append(gone(place, verdict, record))
-            return DONE
+            return ACK
         if verdict.outcome is Outcome.REJECT and self.policy.dead_letter is None:
             partition = (record.topic, record.partition)
             if partition not in self._said:

@@ -64,18 +64,6 @@ class CommitFailed(GivenBack):
     """Reports that brokers did not answer a transaction in time; it may have been committed."""
 
 
-class LeaseUnconfirmed(GivenBack):
-    """Says that a call was not begun, because its record's lease may have run out."""
-
-
-class LeaseOverdue(GivenBack):
-    """Says that a call was not begun, because its record has waited for the group's longest lease."""
-
-
-class RunBroken(GivenBack):
-    """Says that a call was not begun, because an earlier record of its key has to be delivered again."""
-
-
 class RecordTaken(GivenBack):
     """Reports a transaction that was refused because its record is settled or another member's."""
 

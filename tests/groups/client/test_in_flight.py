@@ -7,13 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.client.consuming.in_flight import InFlightRecords
-from holdfast.client.consuming.record_states import RELEASE, Nack, State
+from holdfast.client.consuming.record_states import State
 from holdfast.client.consuming.settles import MAX_ITEMS
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import ACK, RELEASE, Outcome, Verdict
 from holdfast.common.offset_runs import offsets_of, runs_of
 from holdfast.v1 import bus_pb2
 
-RETRY = Nack(bus_pb2.NACK_KIND_RETRY)
+RETRY = Verdict(Outcome.RETRY)
+KINDS = {bus_pb2.NACK_KIND_RETRY: RETRY, bus_pb2.NACK_KIND_RELEASE: RELEASE}
 
 
 def at(partition, offset):
@@ -35,7 +37,7 @@ class Handed(InFlightRecords):
         return self.begin(partition, offset, self.begun[partition.place[1] + 1, lease])
 
     def ack(self, partition, offset):
-        return self.report(at(partition, offset), None)
+        return self.report(at(partition, offset), ACK)
 
     def nack(self, partition, offset, nack):
         return self.report(at(partition, offset), nack)
@@ -218,7 +220,7 @@ def test_what_is_handed_out_again_while_it_is_open_counts_once() -> None:
 def test_a_failed_key_leaves_the_others_alone() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1, 2])
-    assert handed.nack(0, 1, Nack(bus_pb2.NACK_KIND_PARK, 500, "later"))
+    assert handed.nack(0, 1, Verdict(Outcome.PARK, "later", 0.5))
     (settle,) = handed.collect()
     (nack,) = settle.nacks
     assert (nack.slot, nack.lease, nack.offset, nack.delay_ms, nack.error) == (1, 1, 1, 500, "later")
@@ -229,7 +231,7 @@ def test_a_failed_key_leaves_the_others_alone() -> None:
 def test_a_delay_of_nothing_is_not_no_delay() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1])
-    handed.nack(0, 0, Nack(bus_pb2.NACK_KIND_RETRY, 0))
+    handed.nack(0, 0, Verdict(Outcome.RETRY, delay=0))
     handed.nack(0, 1, RETRY)
     (settle,) = handed.collect()
     assert [nack.HasField("delay_ms") for nack in settle.nacks] == [True, False]
@@ -330,7 +332,7 @@ def test_records_that_were_dropped_during_a_claim_do_not_stay_leased(nacked, gra
     for offset in nacked:
         assert handed.nack(0, offset, RETRY)
     grant(handed, *granted)
-    assert {n.offset: Nack(n.kind) for settle in handed.collect() for n in settle.nacks} == sent
+    assert {n.offset: KINDS[n.kind] for settle in handed.collect() for n in settle.nacks} == sent
     if sent:
         assert handed.hand(8, 1, [5]) is None, "a later record would overtake the dropped ones"
         assert handed.hand(8, 2, [min(sent)]) is not None
@@ -437,7 +439,7 @@ def test_acks_of_claims_from_before_a_seek_neither_settle_nor_release_a_new_deli
     handed.assign([bus_pb2.AssignedPartition(topic="t", slot=8, seek_generation=1)])
     handed.hand(8, 2, [0])
     (settle,) = handed.collect()
-    assert (acks(settle), [(n.offset, Nack(n.kind)) for n in settle.nacks]) == ({}, [(1, RELEASE)])
+    assert (acks(settle), [(n.offset, KINDS[n.kind]) for n in settle.nacks]) == ({}, [(1, RELEASE)])
     assert handed.states() == {0: State.WAITING}
 
 
@@ -451,7 +453,7 @@ def test_no_record_overtakes_a_claim_from_before_a_new_fence(is_acked) -> None:
     handed.assign([bus_pb2.AssignedPartition(topic="t", slot=1, fence=8)], handed.disconnect())
     assert handed.hand(1, 1, [2]) is None
     (settle,) = handed.collect()
-    assert (acks(settle), [(n.offset, Nack(n.kind)) for n in settle.nacks]) == (
+    assert (acks(settle), [(n.offset, KINDS[n.kind]) for n in settle.nacks]) == (
         {},
         [(0, RELEASE), (2, RELEASE)],
     )

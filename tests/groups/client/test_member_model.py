@@ -7,7 +7,8 @@ from random import Random
 import pytest
 
 from holdfast.client.consuming.member_core import MemberCore
-from holdfast.client.consuming.record_states import RELEASE, Nack, State
+from holdfast.client.consuming.record_states import State
+from holdfast.client.model.verdict import RELEASE, Outcome, Verdict
 from holdfast.common.offset_runs import offsets_of, runs_of
 from holdfast.v1 import bus_pb2
 from tests.support.member_kit import sparse
@@ -152,14 +153,14 @@ class Model:
     def ack(self, record=None):
         record = record or self.pick()
         self.handled.add((record.partition, record.offset, record.append_time_us))
-        self.member.acks.append(record)
+        self.member.ack(record)
 
     def ack_earlier_delivery(self):
         """Acknowledge a record that has come again, which must change nothing."""
         latest = {each[:3]: each for each in self.taken}
         if earlier := [each for each in self.taken if latest[each[:3]] is not each]:
             before = self.member.records.open
-            self.member.acks.append(self.random.choice(earlier))
+            self.member.ack(self.random.choice(earlier))
             assert self.member.records.open == before
 
     def ack_through(self):
@@ -187,7 +188,7 @@ class Model:
             self.member.records.consumed(self.committed.pop(self.random.randrange(len(self.committed))))
 
     def nack(self):
-        self.member.nack(self.pick(), Nack(bus_pb2.NACK_KIND_RETRY))
+        self.member.nack(self.pick(), Verdict(Outcome.RETRY))
 
     def release(self):
         self.member.nack(self.pick(), RELEASE)

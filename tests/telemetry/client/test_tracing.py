@@ -89,5 +89,5 @@ def test_a_handler_passes_on_the_state_and_flags_of_an_unsampled_trace(
     for state in ((("tracestate", b"vendor=a"),), (("tracestate", b"vendor=b"),), ()):
         headers = (random_flag, *state)
         record = SimpleNamespace(topic="t", headers=headers, header=dict(headers).get)
-        with made.around(SimpleNamespace(company=(), record=record)):
+        with made.around(SimpleNamespace(batch=[None], record=record)):
             assert make_inject(True)() == headers

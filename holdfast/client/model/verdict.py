@@ -1,0 +1,41 @@
+"""Defines the one form in which an outcome travels from a handler or the application to the member."""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+from holdfast.client.model.times import Duration
+
+
+class Outcome(Enum):
+    """Names the ways to settle a record."""
+
+    #: Handled.
+    ACK = "ack"
+    #: Failed: an attempt is charged, and it comes again or has had its last.
+    RETRY = "retry"
+    #: Moves the record to the dead-letter topic without a retry.
+    REJECT = "reject"
+    #: Set aside; no attempt is charged.
+    PARK = "park"
+    #: As if it had not been handed out; no attempt is charged.
+    RELEASE = "release"
+
+
+class Verdict(NamedTuple):
+    """Holds an outcome with its error text and delay.
+
+    Attributes:
+        error: the error text, of which the brokers keep 200 bytes.
+        delay: for RETRY and PARK, the seconds until the next delivery. With None, a retry follows the group's
+            policy, and a parked record waits until it is restored.
+    """
+
+    outcome: Outcome
+    error: str = ""
+    delay: Duration | None = None
+
+
+ACK = Verdict(Outcome.ACK)
+RELEASE = Verdict(Outcome.RELEASE)

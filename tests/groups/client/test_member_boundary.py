@@ -1,0 +1,45 @@
+"""The member alone changes its state, and alone says whether work on a record may begin."""
+
+import ast
+import re
+from pathlib import Path
+
+import holdfast.client
+from holdfast.client.consuming.record_states import Obstacle
+from holdfast.v1 import bus_pb2
+from tests.support.member_kit import Member
+
+CLIENT = Path(holdfast.client.__file__).parent
+DRIVERS = [
+    *(CLIENT / "consuming" / f"{name}.py" for name in ("consumer", "group_stream", "link", "membership")),
+    CLIENT / "handlers" / "starting.py",
+    CLIENT.parent / "testing" / "member.py",
+]
+
+
+def test_no_driver_of_the_member_writes_its_fields():
+    written = [
+        f"{path.name}: {ast.unparse(node)}"
+        for path in DRIVERS
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load)
+    ]
+    assert [each for each in written if re.search(r"\b_?core\.", each)] == []
+
+
+async def test_the_member_names_the_obstacle_of_a_record():
+    member, now_us = Member(), 0
+    member.link.core.leases.wall_us = lambda: now_us
+    member.greet()
+    definition = {"ordering": bus_pb2.ORDERING_KEY, "ack_timeout_ms": 30_000, "max_lease_ms": 1_000}
+    member.hear(welcome={"heartbeat_ms": 10_000, "definition": definition})
+    member.assign(0)
+    member.hand(0, 0, 1, 2)
+    first, second, third = (member.take_one()._replace(key=key) for key in (b"a", b"a", b"b"))
+    assert member.obstacle(second) is None
+    first.nack()
+    assert (member.obstacle(second), member.obstacle(third)) == (Obstacle.OUT_OF_ORDER, None)
+    now_us = 1_000_000
+    assert member.obstacle(third) is Obstacle.OVERDUE
+    now_us = 31_000_000
+    assert member.obstacle(third) is Obstacle.UNCONFIRMED
