@@ -1,9 +1,10 @@
 #!/bin/sh
 # Make .venv (when it is missing) and install Holdfast into it with exact versions.
-# usage: scripts/make-venv.sh PYTHON VENV
+# usage: scripts/make-venv.sh PYTHON VENV runtime|dev
 set -eu
 wanted=$1
 venv=$2
+packages=$3
 say() { printf '%s\n' "$*" >&2; }
 new_enough() { command -v "$1" >/dev/null 2>&1 && "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
 
@@ -38,14 +39,24 @@ if ! "$venv/bin/python" -m pip --version >/dev/null 2>&1; then
   fi
 fi
 
+install() {
+  text=$1
+  shift
+  "$(dirname "$0")/step.sh" "$text" "$venv/bin/python" -m pip install --disable-pip-version-check --no-input \
+    --constraint constraints.txt "$@"
+}
+
 # The pinned pip first: older ones cannot constrain what builds use.
-quiet="-q --disable-pip-version-check --no-input"
-say "installing dependencies (a minute the first time)"
-"$venv/bin/python" -m pip install $quiet --constraint constraints.txt pip setuptools
-# PYTHONWARNINGS: an editable install warns that folders beside it may be mistaken for the package; ours are links to it.
-PYTHONWARNINGS=ignore "$venv/bin/python" -m pip install $quiet --constraint constraints.txt \
-  --build-constraint constraints.txt \
-  --editable '.[dev]'
+install "updating pip" --no-compile pip setuptools
+# An editable install warns that folders beside it may be mistaken for the package; ours are links to it.
+export PYTHONWARNINGS=ignore
+if [ "$packages" = runtime ]; then
+  # The demo imports few of these packages' modules, and Python compiles those when it needs them.
+  install "installing Holdfast" --no-compile --build-constraint constraints.txt --editable .
+  exit
+fi
+install "installing Holdfast and the tools for development (1.6 GB, a minute or two)" \
+  --build-constraint constraints.txt --editable '.[dev]'
 # Generated code refuses a protobuf or grpcio that is older than its compiler, so the compiler is old.
 # It compiles without those two packages, and --no-deps lets the tests run on their newest versions.
-"$venv/bin/python" -m pip install $quiet --constraint constraints.txt --no-deps grpcio-tools
+install "installing the protobuf compiler" --no-deps grpcio-tools
