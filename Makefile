@@ -55,16 +55,18 @@ export PATH := $(PATH):$(CURDIR)/.cache/bin
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --save-durations=$(DURATIONS)/$@.json
 
 # With -k, the tests go on after a failed check, and make fails at the end.
-test: $(READY) ## all checks beside the quick tests, with real brokers, a failover, an upgrade and some seeds
-	@$(MAKE) --no-print-directory -k -j 2 check-quietly test-quick
+test: $(READY) ## all checks beside the quick tests, with real brokers, a failover, an upgrade and fixed seeds
+	@$(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) check-quietly test-quick
 
 test-quick: $(READY) ### the quick tests without the checks
-	$(PYTEST) -m "not slow" $(PYTEST_ARGS)
+	HOLDFAST_SIM_SEED= $(PYTEST) -m "not slow" $(PYTEST_ARGS)
+
+NEW_SEED = $(shell $(BIN)/python -c 'import random; print(random.randrange(10**6, 10**9))')
 
 # Tests of real brokers lose races if two of them share a core, but they wait for half of their time.
 # The other slow tests use that time, at a low priority.
-test-slow: $(READY) ## the slow tests, and some tests again on secure brokers
-	@$(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
+test-slow: $(READY) ## the slow tests with new random inputs, and some tests again on secure brokers: [SEED=s]
+	@HOLDFAST_SIM_SEED=$(or $(SEED),$(HOLDFAST_SIM_SEED),$(NEW_SEED)) $(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
 
 # pytest exits with 5 if PYTEST_ARGS select only tests of the other half.
 UNLESS_EMPTY = $(if $(PYTEST_ARGS),|| [ $$? -eq 5 ])
@@ -73,8 +75,8 @@ test-slow-real: $(READY) ### the slow tests with real servers
 	$(PYTEST) -m "slow and not release and real_time" $(PYTEST_ARGS) $(UNLESS_EMPTY)
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(WORKERS) $(SECURE_SAMPLE))
 
-test-slow-virtual: $(READY) ### the other slow tests: simulations, models and properties
-	nice -n 7 $(PYTEST) -m "slow and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
+test-slow-virtual: $(READY) ### the other slow tests, and the quick properties again with new examples
+	nice -n 7 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
 release-check: $(READY) ### the long tests of tools, packaging, other languages and Compose, which CI only samples
 	$(PYTEST) -m "release" $(PYTEST_ARGS)

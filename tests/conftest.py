@@ -8,32 +8,24 @@ import signal
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, settings
 
 from holdfast.chaos import released
 from holdfast.common.contexts import ContextFile
 
-from .support import secure_mode, stalls
+# gRPC reports each connection that a stopping broker closes. It reads this variable when it is imported.
+# The programs that tests start must not inherit the variable, because they show what a user sees.
+with pytest.MonkeyPatch.context() as patch:
+    patch.setenv("GRPC_VERBOSITY", "ERROR")
+    from .support import secure_mode, stalls
 
 pytest_plugins = [
     "tests.support.forked_starts",
+    "tests.support.seeds",
     "tests.support.shell",
     "tests.support.testbus",
     "tests.support.tiers",
 ]
 pytest.register_assert_rewrite("tests.support.live_model", "tests.support.upgrading")
-
-# Two busy cores may be slow at any moment: time says nothing about an example. A failure prints the
-# example and how to reproduce it; pytest-timeout still ends what hangs.
-# Examples are new each time, but in CI.
-settings.register_profile(
-    "holdfast",
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow],
-    print_blob=True,
-    derandomize="CI" in os.environ,
-)
-settings.load_profile("holdfast")
 
 # What a script runs in the background ignores Ctrl-C, and so would every program that tests start and stop.
 signal.signal(signal.SIGINT, signal.default_int_handler)

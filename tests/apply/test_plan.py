@@ -29,6 +29,7 @@ async def problems(bus, text):
     return [line.partition("bus.toml:")[2] for line in str(caught.value).splitlines() if "bus.toml" in line]
 
 
+@pytest.mark.quick
 async def test_a_second_run_changes_nothing_in_any_spelling_or_encoding(bus):
     text = (
         EXAMPLE.replace("30d", "720 hours").replace("30 2 *", "30  2 *").replace('["rentals"]', '"rentals"')

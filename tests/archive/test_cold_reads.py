@@ -107,6 +107,7 @@ async def test_cold_partitions_are_fetched_together_kafka_14915(system):
             assert sorted(await replayed(system, topic)) == sorted(places)
 
 
+@pytest.mark.quick
 @virtual
 async def test_replays_read_ahead_and_share_their_fetches(system):
     places = await fill(system, each=30 * CHUNK)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
+import random
 import re
 from pathlib import Path
 from typing import Any
@@ -335,6 +335,7 @@ def test_partitioning_needs_a_partition() -> None:
 
 def test_keys_spread_evenly() -> None:
     counts = [0] * 12
+    chance = random.Random(1)
     for _ in range(12_000):
-        counts[partition_for(os.urandom(8), 12)] += 1
+        counts[partition_for(chance.randbytes(8), 12)] += 1
     assert min(counts) > 800

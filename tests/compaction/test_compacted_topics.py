@@ -37,6 +37,7 @@ async def replayed(client, topic="prices", **options):
     return [(record.offset, record.value) async for record in client.replay(topic, **options)]
 
 
+@pytest.mark.quick
 async def test_one_pass_reports_what_it_has_removed_and_offsets_stay(client):
     async with TestBus(client) as bus, client:
         await prices(client, "a=1", "b=2", "a=3", "=4", "b=5", "c=6")

@@ -41,6 +41,7 @@ def test_true(text):
     assert Condition(text).test(subject(value.encode(), headers=headers))
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize(
     ("text", "record", "cause"),
     [

@@ -140,7 +140,7 @@ def check_commands(pages):
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 async def test_an_empty_cluster_has_every_page_and_suggests_real_commands(world):
     pages = await crawl(world, "/")
     assert {"/topics", "/groups", "/dead-letters", "/routing/try", "/cluster/audit"} <= pages.keys()

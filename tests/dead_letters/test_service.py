@@ -180,6 +180,7 @@ async def node() -> Any:
 # -- listing -----------------------------------------------------------------------
 
 
+@pytest.mark.quick
 async def test_what_is_listed(node: Node) -> None:
     await node.die((1, letter(b"v", b"k", (("h", b"x"), ("traceparent", b"00-1")), partition=1, offset=42)))
     (found,) = await node.list()

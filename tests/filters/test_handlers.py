@@ -9,6 +9,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.testing import TestBus
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize(
     "options",
     [

@@ -55,10 +55,11 @@ def run(project, *options):
 @pytest.mark.slow
 def test_the_targets_of_the_makefile_divide_the_tests(project):
     (project / "tests/e2e").mkdir()
-    (project / "tests/e2e/test_b.py").write_text("import pytest\n@pytest.mark.slow\ndef test_real(): pass\n")
+    (project / "tests/e2e/test_b.py").write_text("def test_real(): pass\n")
+    (project / "tests/e2e/test_c.py").write_text("import pytest\n@pytest.mark.quick\ndef test_main(): pass\n")
     selections = re.findall(r'\$\(PYTEST\) -m "(.+?)"', (ROOT / "Makefile").read_text())
     assert [{test.partition("::")[2] for test in run(project, "-m", each)} for each in selections] == [
-        {"test_new", "test_kept_quick", "TestMarked::test_recorded_as_quick"},
+        {"test_new", "test_kept_quick", "TestMarked::test_recorded_as_quick", "test_main"},
         {"test_real"},
         {"test_recorded_as_slow", "TestMarked::test_new", "test_long[sample]"},
         {"test_long[other]"},
@@ -71,6 +72,18 @@ def test_the_workers_of_xdist_report_every_test_and_its_written_mark(project):
     assert len(measured) == 7
     assert measured["tests/test_a.py::TestMarked::test_recorded_as_quick"][1] is True
     assert measured["tests/test_a.py::test_recorded_as_slow"][1] is False
+
+
+def test_each_feature_keeps_its_main_path_in_make_test():
+    rows = re.findall(
+        r"(?m)^\| (?:writing|reading|keeping|operating|interfaces).*", (ROOT / "tests/DESIGN.md").read_text()
+    )
+    features = re.findall(r"`(\w+)`", "".join(rows))
+    assert len(features) > 30
+    for feature in features:
+        assert any("mark.quick" in file.read_text() for file in (ROOT / "tests" / feature).rglob("*.py")), (
+            feature
+        )
 
 
 def test_the_record_keeps_only_what_decides_a_tier(project):

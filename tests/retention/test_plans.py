@@ -45,6 +45,7 @@ def test_nothing_to_do() -> None:
     assert plan_trims(replica.w, T0 + 10**15) == []
 
 
+@pytest.mark.quick
 def test_by_time() -> None:
     replica = Replica(STEP)
     topic_id = replica.topic("t", retention_ms=10_000)

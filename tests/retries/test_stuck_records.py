@@ -36,6 +36,7 @@ async def check_outcome(bus, action):
         await bus.dead_letter_record("g", FIRST)
 
 
+@pytest.mark.quick
 @orderings
 @pytest.mark.parametrize("action", ["discard", "dead_letter"])
 async def test_a_waiting_record_is_retried_and_then_frees_its_key(test, bus, ordering, action):

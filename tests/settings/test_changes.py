@@ -43,6 +43,7 @@ async def command(bus, monkeypatch, capsys):
     return call
 
 
+@pytest.mark.quick
 async def test_a_group_has_the_declared_defaults_and_takes_each_maximum(bus, command):
     definition = (await bus.group("g")).definition
     differ = {name for name, each in GROUP_SETTINGS.items() if each.value_in(definition) != each.default}

@@ -123,6 +123,7 @@ def make():
         sites.front.close()
 
 
+@pytest.mark.quick
 def test_a_lone_standby_becomes_the_cluster_and_clients_follow(make):
     """Covers etcd's report 13213: forcing a learner to lead removed all voters."""
     sites = make()

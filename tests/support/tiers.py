@@ -1,6 +1,7 @@
 """Sorts the tests into quick tests, slow tests, and those that only `make release-check` runs.
 
-A test is slow if ``tests/durations.txt`` says so. Without a record, its mark ``slow`` decides.
+A test is slow if it is in a folder ``e2e``, or if ``tests/durations.txt`` says so. Without a record, its mark
+``slow`` decides. The mark ``quick`` overrules all three.
 
 usage: python -m tests.support.tiers FILE ...    (records what `pytest --save-durations=FILE` has measured)
 """
@@ -14,7 +15,7 @@ from statistics import mean
 
 import pytest
 
-SLOW_SECONDS = 0.5
+SLOW_SECONDS = 0.1
 RECORD = Path("tests/durations.txt")
 #: Tests in these folders start real servers, which lose races if they have to wait for a core.
 REAL_TIME_FOLDERS = {"e2e", "docs", "deploy", "house"}
@@ -33,7 +34,7 @@ def record(root, measurements):
     seconds = read(root)
     for test, (took, is_marked) in measurements.items():
         seconds.pop(test, None)
-        if took >= SLOW_SECONDS or is_marked:
+        if (took >= SLOW_SECONDS or is_marked) and not _is_e2e(test):
             seconds[test] = took
     lines = [f"{took:.2f} {test}\n" for test, took in sorted(seconds.items()) if _exists(root, test)]
     (root / RECORD).write_text(_HEADER + "".join(lines))
@@ -42,6 +43,33 @@ def record(root, measurements):
 def _exists(root, test):
     file, name = re.match(r"(.*?)::(\w+)", test).groups()
     return (root / file).exists() and re.search(rf"\b{name}\b", (root / file).read_text())
+
+
+def _is_e2e(test):
+    return "e2e" in test.partition("::")[0].split("/")
+
+
+def _seconds_without_a_core():
+    """Return how long this thread has waited for a core so far. Only Linux tells."""
+    file = Path("/proc/thread-self/schedstat")
+    return int(file.read_bytes().split()[1]) / 1e9 if file.exists() else 0.0
+
+
+class LoadCorrection:
+    """Takes the time in which other processes had the cores out of each duration."""
+
+    def __init__(self):
+        self._waited = 0.0
+
+    def pytest_runtest_logstart(self):
+        self._waited = _seconds_without_a_core()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self):
+        report = yield
+        before, self._waited = self._waited, _seconds_without_a_core()
+        report.duration = max(0.0, report.duration - (self._waited - before))
+        return report
 
 
 class Stopwatch:
@@ -87,8 +115,22 @@ def pytest_configure(config):
         "release(but=[ID, ...]): runs only in `make release-check`, except with these parameters",
     ):
         config.addinivalue_line("markers", mark)
-    if (file := config.getoption("--save-durations")) and not hasattr(config, "workerinput"):
-        config.pluginmanager.register(Stopwatch(file))
+    if file := config.getoption("--save-durations"):
+        config.pluginmanager.register(LoadCorrection())
+        if not hasattr(config, "workerinput"):
+            config.pluginmanager.register(Stopwatch(file))
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Spare `make test` the files of slow tests on real brokers, which import large libraries."""
+    is_e2e_file = collection_path.parent.name == "e2e" and collection_path.match("test_*.py")
+    if (
+        is_e2e_file
+        and config.option.markexpr == "not slow"
+        and "mark.quick" not in collection_path.read_text()
+    ):
+        return True
+    return None
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -106,6 +148,8 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(mark)
         if REAL_TIME_FOLDERS.intersection(item.nodeid.partition("::")[0].split("/")):
             item.add_marker("real_time")
+    # The quick tests with time limits of their own are the longest, so none of them may run last and alone.
+    items.sort(key=lambda item: not (item.get_closest_marker("quick") and item.get_closest_marker("timeout")))
 
 
 def _marks_of(item, seconds):
@@ -115,6 +159,8 @@ def _marks_of(item, seconds):
             return ["slow", "release"]
     if item.get_closest_marker("quick"):
         return []
+    if _is_e2e(item.nodeid):
+        return ["slow"]
     is_slow = item.get_closest_marker("slow") if seconds is None else seconds >= SLOW_SECONDS
     return ["slow"] if is_slow else []
 

@@ -21,6 +21,7 @@ def append(world, *tenants, keys=None):
     world.group.flows[0].touch()
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("ordering", [Ordering.NONE, Ordering.KEY])
 def test_tenants_take_turns(ordering):
     w = world(ordering)

@@ -27,6 +27,7 @@ def values(test: TestBus, topic: str) -> list[bytes]:
     return [record.value for record in test.records(topic)]
 
 
+@pytest.mark.quick
 async def test_handlers_publish_through_the_programs_own_client() -> None:
     for _ in range(2):  # a second test begins with nothing of the first
         async with TestBus(shop.bus) as test:

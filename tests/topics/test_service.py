@@ -20,6 +20,7 @@ def create(name: str = "t", partitions: int = 2, **more: object) -> topics_pb2.C
     return topics_pb2.CreateTopicRequest(name=name, partitions=partitions, **more)  # type: ignore[arg-type]
 
 
+@pytest.mark.quick
 async def test_life_of_a_topic() -> None:
     async with Served(make_engine()) as served:
         made = await served.topics.CreateTopic(create())

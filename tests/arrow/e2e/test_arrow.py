@@ -122,6 +122,7 @@ def test_late_records_do_not_enter_a_scan(bus, topic, pattern, end):
     assert values(table) == ["early"]
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("start", ["-1h", timedelta(hours=1)])
 def test_a_relative_start_is_resolved_once(bus, topic, start, monkeypatch):
     bus.publish(topic, "now")

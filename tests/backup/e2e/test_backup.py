@@ -105,6 +105,7 @@ async def work(bus: holdfast.Client, number: int) -> None:
                 break
 
 
+@pytest.mark.quick
 async def test_every_state_on_the_way_comes_back(tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     async with running(tmp_path / "live") as (broker, bus):

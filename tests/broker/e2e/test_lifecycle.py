@@ -33,6 +33,7 @@ SERVING = health_pb2.HealthCheckResponse.SERVING
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 
 
+@pytest.mark.quick
 async def test_restart_keeps_what_was_acknowledged(tmp_path: Path) -> None:
     acked: list[bytes] = []
     for _ in range(3):

@@ -73,7 +73,7 @@ def test_who_deletes_a_topic_is_told_who_misses_it(holdfast: Holdfast, endpoint:
 # -- publish, replay, consume ------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 def test_arguments_are_published_and_replayed(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "words")
     assert "published 2 records to words" in holdfast("publish", "words", "one", "two").stdout

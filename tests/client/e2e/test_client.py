@@ -22,6 +22,7 @@ from holdfast.errors import (
 )
 
 
+@pytest.mark.quick
 async def test_publish_replay_consume() -> None:
     async with holdfast.testing.embedded() as bus:
         created = await bus.create_topic("orders", partitions=3)

@@ -25,6 +25,7 @@ async def stored(bus, topic):
 # -- publishing ---------------------------------------------------------------------
 
 
+@pytest.mark.quick
 async def test_the_body_is_the_value_byte_for_byte(http, bus, topic):
     query = "key=%FF%00k&header=region=e=u&timestamp=2020-01-02T04:04:05+01:00"
     ack = ok(await http.post(f"/v1/topics/{topic}/records?{query}", content=b"\x00\xff"))

@@ -36,6 +36,7 @@ async def values(bus, topic):
     return [record.value async for record in bus.replay(topic)]
 
 
+@pytest.mark.quick
 async def test_records_delayed_records_and_dead_letters_are_erased():
     async with TestBus() as bus:
 

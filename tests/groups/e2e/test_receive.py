@@ -39,6 +39,7 @@ class Worker:
         return [(refused.token, refused.error.reason) for refused in answer.refused]
 
 
+@pytest.mark.quick
 async def test_records_are_received_once_they_are_settled(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         worker = Worker(client.channel)

@@ -54,6 +54,7 @@ async def until(condition: object, bus: holdfast.Client) -> None:
             await running
 
 
+@pytest.mark.quick
 async def test_handlers_are_called_retried_and_given_up(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect(node) as bus:
         await publish(bus, 60)

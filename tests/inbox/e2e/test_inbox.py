@@ -209,7 +209,7 @@ COUNT = "SELECT count(*) FROM effects"
 # -- PostgreSQL --------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 def test_begun_once(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     with psycopg.connect(clean.dsn, row_factory=dict_row) as connection:

@@ -131,6 +131,7 @@ async def test_commands_check_first_can_be_repeated_and_say_what_is_left(tmp_pat
         assert members() == ("n1",)
 
 
+@pytest.mark.quick
 @pytest.mark.not_with_secure("the command is given no context")
 async def test_a_broker_without_auto_found_waits_for_the_command(tmp_path, capsys):
     async with fleet(tmp_path) as brokers:

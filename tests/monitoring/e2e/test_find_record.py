@@ -35,6 +35,7 @@ async def until(bus: holdfast.Client, group: str, wanted: str) -> holdfast.Recor
     return await eventually(lambda: stage(bus, group), lambda found: found.stage == wanted)
 
 
+@pytest.mark.quick
 async def test_every_stage_of_a_record(tmp_path: Path) -> None:
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("t.dead")

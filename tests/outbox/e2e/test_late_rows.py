@@ -114,6 +114,7 @@ async def test_a_topic_outside_the_relays_grants_shows_until_it_is_granted(db, t
             await eventually(findings, lambda found: not found)
 
 
+@pytest.mark.quick
 async def test_an_event_time_changes_neither_the_age_nor_the_headers(db, tmp_path):
     for topic, year in (("past", 2001), ("future", 2101)):
         put(db, topic, timestamp=datetime(year, 1, 1, tzinfo=UTC), headers={"mine": "x"})

@@ -59,6 +59,7 @@ async def running(tmp_path):
         yield broker._services, client, bus
 
 
+@pytest.mark.quick
 async def test_a_transaction_that_only_publishes_uses_the_quota(running):
     _, client, bus = running
     await bus.set_quota((await bus.check_access()).identity, bytes_per_second=1_000)

@@ -32,6 +32,7 @@ async def test_a_key_is_stored_once_with_all_that_belongs_to_it() -> None:
         assert record.header("h") == b"w"
 
 
+@pytest.mark.quick
 async def test_many_at_once_among_other_records() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("orders", partitions=3, idempotency_ttl_ms=HOUR_MS)

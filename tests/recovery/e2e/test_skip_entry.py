@@ -78,6 +78,7 @@ def rows(data):
         return [list(reader.scan(table)) for table in Table]
 
 
+@pytest.mark.quick
 def test_only_the_failing_operations_are_lost_and_they_are_shown_and_saved(data, answers, capsys):
     assert skip(data, 4, "--yes") == 0
     out, err = capsys.readouterr()

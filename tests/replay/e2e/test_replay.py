@@ -56,6 +56,7 @@ async def refusal(node: Node, **request: object) -> tuple[grpc.StatusCode, str, 
     return error_of(caught.value)
 
 
+@pytest.mark.quick
 async def test_offset_windows(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await filled(node)

@@ -37,6 +37,7 @@ async def create(bus, *names):
         await bus.create_topic(name)
 
 
+@pytest.mark.quick
 async def test_a_route_begins_at_a_time_or_an_offset(endpoint):
     async with hf.connect(endpoint) as bus:
         await create(bus, "rs", "rs.time", "rs.offset", "rs.latest")

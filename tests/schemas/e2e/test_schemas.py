@@ -97,6 +97,7 @@ def test_a_released_client_loses_only_its_invalid_records(endpoint, release):
         assert [each.payload for each in bus.replay(release, decode=int)] == sorted({*range(16)} - {3, 12})
 
 
+@pytest.mark.quick
 async def test_a_restore_keeps_all_versions_and_enforces_the_last(tmp_path):
     async with single(tmp_path / "old") as (broker, _), hf.connect(broker.client_address) as bus:
         await bus.create_topic("a")

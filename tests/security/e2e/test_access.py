@@ -94,6 +94,7 @@ async def _end(call: Any) -> None:
         pass
 
 
+@pytest.mark.quick
 async def test_a_token_proves_who_calls(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, caller, plain = Admin(broker), client(broker, Port.TLS), client(broker, Port.PLAIN)

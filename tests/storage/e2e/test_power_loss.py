@@ -19,6 +19,7 @@ import pytest
 
 from holdfast.chaos.disk import Disk, missing
 from holdfast.errors import InternalError
+from tests.support.seeds import SEED
 
 pytestmark = pytest.mark.skipif(missing() is not None, reason=f"no forgetful disk here: {missing()}")
 
@@ -80,7 +81,7 @@ def _store(code: str, data: Path) -> subprocess.Popen[str]:
 
 @pytest.mark.slow
 def test_what_was_committed_survives_every_cut(disk: Disk) -> None:
-    chance = random.Random(os.urandom(8))
+    chance = random.Random(SEED)
     committed = -1
     dropped = 0
     for _ in range(_CUTS):
@@ -107,7 +108,7 @@ def test_what_was_committed_survives_every_cut(disk: Disk) -> None:
 
 @pytest.mark.slow
 def test_a_power_cut_during_the_first_start_leaves_a_directory_that_starts(disk: Disk) -> None:
-    chance = random.Random(os.urandom(8))
+    chance = random.Random(SEED)
     for attempt in range(10):
         seed = chance.randrange(1 << 32)
         data = disk.point / f"parent-{attempt}" / "data"

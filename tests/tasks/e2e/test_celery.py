@@ -41,6 +41,7 @@ def queue(app):
         yield connection.SimpleQueue("celery")
 
 
+@pytest.mark.quick
 def test_countdowns_wait_in_the_brokers_until_they_are_revoked_or_purged(app, bus, prefix):
     revoked, kept = (app.send_task("total", countdown=3600) for _ in range(2))
     app.control.revoke([revoked.id, "unknown id"])

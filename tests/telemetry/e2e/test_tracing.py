@@ -67,6 +67,7 @@ def telemetry(receiver: Receiver) -> dict[str, Any]:
     return {"enabled": True, "otlp_endpoint": receiver.endpoint, "trace_ratio": 0.0}
 
 
+@pytest.mark.quick
 async def test_an_event_has_one_trace(
     tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:

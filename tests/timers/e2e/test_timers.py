@@ -32,6 +32,7 @@ from tests.support.secure_clients import secured
 DAY = 86_400
 
 
+@pytest.mark.quick
 async def test_a_handler_acknowledges_and_is_reminded_in_three_days(monkeypatch):
     async with TestBus() as bus:
         moves, move = [], bus.clock.move

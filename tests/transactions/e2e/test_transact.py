@@ -143,6 +143,7 @@ async def test_over_a_change_of_leader(tmp_path: Path) -> None:
 # -- the client library ------------------------------------------------------------
 
 
+@pytest.mark.quick
 async def test_records_of_a_subscription_are_consumed(tmp_path: Path) -> None:
     async with single(tmp_path) as (broker, client):
         await client.create_topic("out")

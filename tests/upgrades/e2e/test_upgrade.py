@@ -21,6 +21,7 @@ from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
+from tests.support.seeds import SEED
 from tests.support.upgrading import restart, run, wait_level, wait_until
 
 from .upgrade_load import is_dead
@@ -33,10 +34,8 @@ LOAD = Path(__file__).with_name("upgrade_load.py")
 
 @pytest.fixture
 def draw() -> random.Random:
-    """Draws the order of brokers; a failure shows the seed, which HOLDFAST_SIM_SEED repeats."""
-    seed = int(os.environ.get("HOLDFAST_SIM_SEED") or random.SystemRandom().randrange(1 << 32))
-    print(f"HOLDFAST_SIM_SEED={seed}")
-    return random.Random(seed)
+    """Draws the order of brokers."""
+    return random.Random(SEED)
 
 
 class Clients:

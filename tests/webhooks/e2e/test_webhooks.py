@@ -89,6 +89,7 @@ async def bus(client):
         yield test
 
 
+@pytest.mark.quick
 async def test_records_arrive_in_key_order_through_failures(bus, receiver):
     receiver.answers = random.Random(1).choices([200, 202, 204, 302, 307, 404, 429, 500], k=30)
     bus.include(webhook(receiver.url))
