@@ -200,12 +200,11 @@ def test_the_work_for_a_copy_does_not_grow_with_the_marks_of_the_old_topic(ledge
         "INSERT INTO marks SELECT 'ledger', 'payments', n - n / 3 * 3, n / 3, 5000000 + n, CURRENT_TIMESTAMP "
         "FROM counted"
     )
-    ledger.sql("ANALYZE marks")
     steps = []
     if is_sqlite := isinstance(ledger.db, sqlite3.Connection):
         ledger.db.set_progress_handler(lambda: steps.append(1), 1)
     else:
-        ledger.sql("SET plan_cache_mode = force_generic_plan")
+        ledger.sql("ANALYZE marks; SET plan_cache_mode = force_generic_plan")
 
     def work():
         pages = "SELECT pg_stat_get_xact_blocks_fetched(CAST('marks_pkey' AS regclass))"
