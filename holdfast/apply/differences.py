@@ -11,6 +11,7 @@ from holdfast import Client
 from holdfast.apply.kind import Change, Entries
 from holdfast.apply.kinds import AUDIT_TRAIL, KINDS
 from holdfast.apply.toml_text import Keys, Table, dotted
+from holdfast.common.repartitioning import is_repartitioning
 from holdfast.errors import HoldfastError
 
 
@@ -43,8 +44,21 @@ def with_names(entries: Entries, patterns: Sequence[str]) -> Entries:
     }
 
 
+def is_repartitioning_route(keys: Keys) -> bool:
+    """Tell whether an entry belongs to `holdfast repartition`. Such a route's name fits only one cluster."""
+    return keys[0] == "routes" and is_repartitioning(keys[1])
+
+
+def ignored(named: Entries) -> list[Difference]:
+    """Return the entries of the files that no run applies."""
+    text = "ignored, because only `holdfast repartition` manages this route; remove it from the file"
+    return [Difference(keys, "unchecked", text) for keys in named if is_repartitioning_route(keys)]
+
+
 def why_left_out(keys: Keys, present: Entries) -> str:
     """Return why an export leaves an entry out, or else an empty text."""
+    if is_repartitioning_route(keys):
+        return "only `holdfast repartition` manages this route"
     kind = KINDS[keys[0]]
     return kind.why_omitted(present[keys]) or kind.why_foreign(present[keys], present)
 

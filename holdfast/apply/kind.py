@@ -14,6 +14,14 @@ from holdfast.settings.setting import Setting
 
 Entries = dict[Keys, Table]
 
+#: Without these keys, more records flow. A file that only omits one may not mean that.
+_WIDENING = {
+    "where": "lets through the records that the filter has held back",
+    "exclude": "lets through the records of the excluded topics",
+    "start": "gives the group all earlier records, unless it has started",
+    "paused": "resumes the schedule",
+}
+
 
 @dataclass
 class Change:
@@ -135,12 +143,14 @@ class Kind(ABC):
                 raise each.invalid(f"is {each.format(old)}, and cannot change; {self.remedy}")
 
     def warnings(self, change: Change) -> list[str]:
-        """Return a warning for each new value that removes or skips records, or has a surprising meaning."""
+        """Return a warning for each change that removes, skips or adds records, or may surprise."""
         found = []
         for key, each in self.settings.items():
             old, new = self.value(change.before, key), self.value(change.after, key)
             if each.loss and change.before is not None and old != new and each.loss.follows(old, new):
                 found.append(f"the change of `{key}` {each.loss.warning}")
+            if key in change.reset and key in _WIDENING and old != new:
+                found.append(f"the removal of `{key}` {_WIDENING[key]}")
             if key in change.wanted and (surprise := each.surprise(change.wanted[key])):
                 found.append(f"{key} = {surprise}")
         return found

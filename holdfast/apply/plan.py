@@ -88,7 +88,9 @@ async def plan(
     present, hidden, unnamed = await _survey(bus, files.entries, names)
     files.problems |= {keys[:1]: hidden[keys[0]] for keys in files.entries if keys[0] in hidden}
     entries = {keys: table for keys, table in files.entries.items() if keys[0] not in hidden}
-    drafts, left, refused = [], [], Refusals()
+    drafts, left, refused = [], differences.ignored(entries), Refusals()
+    for each in left:
+        del entries[each.keys]
     for keys, table in entries.items():
         kind = KINDS[keys[0]]
         omitted = kind.omitted(present.get(keys, {}), table) if strict else {}

@@ -13,7 +13,7 @@ from holdfast.operations.repartition.move import move
 from holdfast.operations.repartition.start import start
 from holdfast.schemas.python_types import legacy_document_of
 from holdfast.testing import TestBus
-from tests.apply.kit import apply, passes, plan_of, planned
+from tests.apply.kit import apply, exported, passes, plan_of, planned
 
 
 class Scanned(pydantic.BaseModel):
@@ -162,3 +162,19 @@ async def test_a_file_does_not_take_a_group_across_a_repartitioning(bus, sources
     assert (definition.reads(present), definition.reads(other)) == (True, False)
     assert definition.ack_timeout == 7
     assert not await planned(bus, text, strict=strict)
+
+
+@pytest.mark.parametrize("strict", [False, True])
+async def test_apply_leaves_the_route_of_a_repartitioning_alone(bus, strict):
+    route = await start(bus, "parcels", "v2", partitions=2)
+    text, notes = await exported(bus)
+    assert "repartition" not in text
+    assert "only `holdfast repartition` manages" in notes[0]
+    assert await passes(bus, text, strict=strict)
+    for name in (route.name, "repartition.parcels.1700000000"):
+        earlier = f'{text}\n[routes."{name}"]\ntopics = ["parcels"]\nto = "v2"\nwhere = "size > 1"'
+        (warning,) = (await plan_of(bus, earlier, strict=strict)).differences
+        assert str(warning).startswith(f'routes."{name}": ignored')
+        assert await passes(bus, earlier, strict=strict)
+        assert await apply(bus, earlier, strict=strict) == []
+    assert [(each.name, each.where) for each in await bus.routes()] == [(route.name, route.where)]

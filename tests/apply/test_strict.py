@@ -50,6 +50,23 @@ async def test_reverting_a_commit_undoes_its_options_and_grants(bus):
     assert "refuses invalid records" in " ".join(each for change in changes for each in change.warnings)
 
 
+@pytest.mark.parametrize(
+    ("entry", "key", "value"),
+    [
+        ("groups.dunning", "where", '"json.cents > 1"'),
+        ("groups.dunning", "start", '"latest"'),
+        ("routes.bulk", "where", '"json.consent"'),
+        ("schedules.stocktake", "paused", "true"),
+    ],
+)
+async def test_strict_warns_when_it_lets_more_records_through(bus, entry, key, value):
+    await apply(bus, f"{entry}.{key} = {value}")
+    text = EXAMPLE.replace('where = "json.cents >= 10000"', "") if entry == "routes.bulk" else EXAMPLE
+    (change,) = await apply(bus, text, strict=True)
+    (warning,) = change.warnings
+    assert warning.startswith(f"the removal of `{key}`")
+
+
 async def test_the_plain_check_warns_of_all_that_was_added_by_hand(bus):
     assert await warnings(bus, EXAMPLE) == []
     await bus.change_topic("chores", retention_ms="1h")
