@@ -466,3 +466,46 @@ async def test_the_status_warns_a_caller_who_may_not_see_all_readers(bus, caplog
     monkeypatch.setattr(type(bus), "check_access", refuse)
     await status(bus, "old")
     assert "others may still use old" in caplog.text
+
+
+async def test_status_lists_what_stays_behind_without_holding_a_step_back(bus):
+    await bus.allow("root", "manage", "*")
+    await bus.allow("shop", "publish", "topic:old")
+    await bus.allow("shop", "consume", "*")
+    await bus.allow("mail", "consume", "ol*")
+    await bus.allow("mail", "manage", "group:old")
+    await bus.set_quota("shop", "old", requests_per_second=5)
+    await bus.set_quota("mail", requests_per_second=5)
+    await bus.publish_later("old", b"", delay="1d", name="cancel order 17")
+    await start(bus, "old", "new")
+    steps = [
+        ("such as 'cancel order 17' wait for old", lambda: bus.cancel_delayed("old", "cancel order 17")),
+        ("holdfast auth allow mail consume topic:new", lambda: bus.allow("mail", "consume", "new")),
+        ("holdfast auth allow shop publish topic:new", lambda: bus.allow("shop", "publish", "n*")),
+        ("shop has a quota on old", lambda: bus.set_quota("shop", "new", requests_per_second=9)),
+    ]
+    for text, step in steps:
+        found = await status(bus, "old")
+        assert found.before_publishers == []
+        assert text in found.stays_behind[0]
+        await step()
+    assert (await status(bus, "old")).stays_behind == []
+
+
+async def test_status_names_a_second_route_from_a_set_up_file(bus):
+    await start(bus, "old", "new")
+    await bus.set_route("repartition.old.17", "old", to="new")
+    (missing,) = (await status(bus, "old")).before_publishers
+    assert missing.endswith("doubles the records of new: holdfast route delete repartition.old.17")
+
+
+@pytest.mark.parametrize("keeps_route", [False, True])
+async def test_only_a_second_move_finds_copies_in_the_old_topic(bus, test, keeps_route):
+    await publish(bus, [] if keeps_route else [1])
+    await work(test, "old")
+    route = await start(bus, "old", "new", partitions=5)
+    assert not (await move(bus, "old", "g")).holds_copies
+    if not keeps_route:
+        await bus.delete_route(route.name)
+    await start(bus, "new", "newer")
+    assert (await move(bus, "new", "g")).holds_copies

@@ -83,6 +83,11 @@ def move(
         note(
             f"dead letters from {old} stay listed: {moved.dead_letters:,}; redrive them with --to {moved.to}"
         )
+    if moved.holds_copies:
+        note(
+            f"warning: {old} comes from an earlier repartitioning. An inbox does not recognise the records "
+            "that the group had handled before that one, so a seek or a replay of them repeats their effects"
+        )
 
 
 @app.command("status")
@@ -111,7 +116,8 @@ def status(
 ) -> None:
     """Show what is missing before publishers may move, and before the old topic may be deleted.
 
-    The command first waits until the route has copied all records that were published so far.
+    The command first waits until the route has copied all records that were published so far. It also
+    lists the named delayed records, quotas and grants that stay behind; these do not change the exit status.
     """
     from holdfast.cli.framework.session import with_client
     from holdfast.operations.repartition.status import status
@@ -125,6 +131,8 @@ def status(
     elif not first:
         lines += [f"{old} may be deleted:", f"  {command('topic delete', old)}"]
         lines += [f"  {command('route delete', found.route)}"]
+    if found.stays_behind:
+        lines += [f"stays behind in {old}:", *(f"  {each}" for each in found.stays_behind)]
     if as_json:
         print_json(asdict(found))
     for line in () if as_json else lines:

@@ -12,7 +12,9 @@ from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
+from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnknownTopicError
 from holdfast.settings.topics import PARTITIONS, TOPIC_LIMITS, TOPIC_SETTINGS
+from holdfast.text.shell import command
 from holdfast.text.sizes import counted, human_bytes
 
 app = typer.Typer(help="Create, list, describe, update, compact and delete topics.", no_args_is_help=True)
@@ -161,6 +163,23 @@ async def _tell_of_groups(bus: Any, topic: str, timeout: float) -> None:
         note(
             f"dead letters of {_some(buriers)} go to this topic; without it, they are parked "
             "(holdfast group retries)"
+        )
+    await _warn_of_unmoved_groups(bus, topic)
+
+
+async def _warn_of_unmoved_groups(bus: Any, topic: str) -> None:
+    from holdfast.operations.repartition.start import find_route
+    from holdfast.operations.repartition.status import unmoved_groups
+
+    try:
+        new = (await find_route(bus, topic)).to
+        groups = await unmoved_groups(bus, topic)
+    except (FailedPreconditionError, PermissionDeniedError, UnknownTopicError):
+        return  # No repartitioning is visible. The deletion itself reports a missing topic or grant.
+    if groups:
+        note(
+            f"warning: {_some(groups)} must still move to {new}, which is impossible once {topic} is "
+            f"deleted; first run: {command('repartition move', topic, groups[0])}"
         )
 
 

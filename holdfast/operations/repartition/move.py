@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 
 from holdfast import Client, Condition, Cut, DeadLetterFilter, GroupDefinition, GroupInfo, Record, RouteInfo
 from holdfast.common.redrives import is_for
+from holdfast.common.repartitioning import is_repartitioning, original_of
 from holdfast.conditions.deletions import is_from_erase
 from holdfast.errors import FailedPreconditionError
 from holdfast.headers import ROUTE
@@ -39,6 +40,7 @@ class Moved:
         waiting: the records that the group has yet to handle in the new topic.
         retrying: how many of these waited for a retry or were parked. They begin with their first attempt.
         dead_letters: the group's dead letters from the old topic, which stay listed.
+        holds_copies: an earlier repartitioning has filled the old topic, so an inbox lacks marks there.
     """
 
     group: str
@@ -47,6 +49,7 @@ class Moved:
     waiting: int = 0
     retrying: int = 0
     dead_letters: int = 0
+    holds_copies: bool = False
 
 
 class _Settled:
@@ -76,6 +79,7 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
             return Moved(name, new, earlier=True)
         raise FailedPreconditionError(f"group {name} does not read topic {old}")
     await _check_movable(bus, route, group)
+    holds_copies = await _holds_copies(bus, old)
     group = await _without_members(bus, name, timeout)
     definition = definition_of(group)
     in_old, in_new = await _settled(bus, group, old), await _settled(bus, group, new)
@@ -122,7 +126,9 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
     await _switch(bus, group, old, new)
     retrying = sum(part.retrying for part in group.partitions if part.topic == old)
     letters = await count_dead_letters(bus, definition.dead_letter, name, old)
-    return Moved(name, new, waiting=waiting, retrying=retrying, dead_letters=letters)
+    return Moved(
+        name, new, waiting=waiting, retrying=retrying, dead_letters=letters, holds_copies=holds_copies
+    )
 
 
 def definition_of(group: GroupInfo) -> GroupDefinition:
@@ -161,6 +167,15 @@ async def _check_movable(bus: Client, route: RouteInfo, group: GroupInfo) -> Non
             raise FailedPreconditionError(
                 f"group {name} has the unfinished replay {replay.name}; wait for it, or cancel it"
             )
+
+
+async def _holds_copies(bus: Client, topic: str) -> bool:
+    """Tell whether a repartitioning has filled a topic. Its route may be gone, but its copies come first."""
+    for part in (await bus.topic(topic)).partition_info:
+        async with aclosing(bus.replay(topic, partitions=[part.partition])) as records:
+            if (first := await anext(records, None)) and original_of(first.headers):
+                return True
+    return any(route.to == topic and is_repartitioning(route.name) for route in await bus.routes())
 
 
 async def _without_members(bus: Client, name: str, timeout: float) -> GroupInfo:

@@ -7,8 +7,12 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from fnmatch import fnmatchcase
+from typing import cast
 
 from holdfast import Client, RouteInfo
+from holdfast.common.identities import Action
+from holdfast.common.repartitioning import is_repartitioning
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.repartition.move import count_failed, definition_of
 from holdfast.operations.repartition.start import find_route
@@ -21,12 +25,17 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Holds a sentence for each missing step. ``before_deletion`` includes ``before_publishers``."""
+    """Holds a sentence for each missing step. ``before_deletion`` includes ``before_publishers``.
+
+    Attributes:
+        stays_behind: what the new topic does not inherit. That may be intended, so it holds back no step.
+    """
 
     route: str
     to: str
     before_publishers: list[str]
     before_deletion: list[str]
+    stays_behind: list[str]
 
 
 async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float = 10.0) -> Status:
@@ -37,17 +46,28 @@ async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float =
         timeout: the seconds to wait until the route has copied all records that were published so far.
     """
     route = await find_route(bus, old)
-    with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants.
-        if not (await bus.check_access("", "manage", "*")).allowed:
+    behind = [each async for each in _of_delayed(bus, old, route.to)]
+    with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants or quotas.
+        if (await bus.check_access("", "manage", "*")).allowed:
+            behind += [each async for each in _of_grants(bus, old, route.to)]
+            behind += [each async for each in _of_quotas(bus, old, route.to)]
+        else:
             logger.warning(
-                "warning: you see only the groups, routes and schedules that you have grants for, and others "
-                "may still use %s; let an administrator run this command before you go on",
+                "warning: you see no quotas or grants, and only the groups, routes and schedules that you "
+                "have grants for; others may still use %s, so let an administrator run this command too",
                 old,
             )
     first = [each async for each in _of_route(bus, route, timeout)]
     first += [each async for each in _of_readers(bus, old, route)]
     first += [each async for each in _of_outboxes(bus, old)]
-    return Status(route.name, route.to, first, first + [each async for each in _of_writers(bus, old, quiet)])
+    later = [each async for each in _of_writers(bus, old, quiet)]
+    return Status(route.name, route.to, first, first + later, behind)
+
+
+async def unmoved_groups(bus: Client, old: str) -> list[str]:
+    """Return the names of the groups that still read the old topic."""
+    groups = [each if each.definition else await bus.group(each.name) for each in await bus.groups()]
+    return [each.name for each in groups if definition_of(each).reads(old)]
 
 
 async def _of_route(bus: Client, route: RouteInfo, timeout: float) -> AsyncIterator[str]:
@@ -63,11 +83,14 @@ async def _of_route(bus: Client, route: RouteInfo, timeout: float) -> AsyncItera
 
 
 async def _of_readers(bus: Client, old: str, route: RouteInfo) -> AsyncIterator[str]:
-    for listed in await bus.groups():
-        if definition_of(listed if listed.definition else await bus.group(listed.name)).reads(old):
-            yield f"group {listed.name} reads {old}: {command('repartition move', old, listed.name)}"
+    for group in await unmoved_groups(bus, old):
+        yield f"group {group} reads {old}: {command('repartition move', old, group)}"
     for other in await bus.routes():
-        if other.name != route.name and other.reads(old) and not other.reads(route.to):
+        if other.name == route.name or not other.reads(old):
+            continue
+        if other.to == route.to and is_repartitioning(other.name):  # `apply` of release 0.7 could add it.
+            yield f"a second route doubles the records of {route.to}: {command('route delete', other.name)}"
+        elif not other.reads(route.to):
             yield (
                 f"route {other.name} reads {old}; when nothing else is missing here and the publishers have "
                 f"stopped, add {route.to} to its sources"
@@ -103,3 +126,29 @@ async def _of_writers(bus: Client, old: str, quiet: float) -> AsyncIterator[str]
     for group in await bus.groups():
         if group.definition and group.definition.dead_letter == old:
             yield f"group {group.name} sends its dead letters to {old}; give it another dead-letter topic"
+
+
+async def _of_delayed(bus: Client, old: str, new: str) -> AsyncIterator[str]:
+    # Each delayed record has a name, because the brokers generate one if the publisher gives none.
+    for first in await bus.delayed(old, limit=1):
+        yield (
+            f"named delayed records such as {first.name!r} wait for {old}, and a cancel or a "
+            f"replacement in {new} misses them; until they are gone, let your programs cancel in both topics"
+        )
+
+
+async def _of_grants(bus: Client, old: str, new: str) -> AsyncIterator[str]:
+    grants = [it for it in await bus.grants() if fnmatchcase(old, it.pattern.removeprefix("topic:"))]
+    for identity, action in sorted({(it.identity, it.action) for it in grants}):
+        if (await bus.check_access(identity, cast("Action", action), f"topic:{new}")).by is None:
+            allow = command("auth allow", identity, action, f"topic:{new}")
+            yield f"{identity} has the grant {action} on {old}, but not on {new}: {allow}"
+
+
+async def _of_quotas(bus: Client, old: str, new: str) -> AsyncIterator[str]:
+    quotas = await bus.quotas()
+    lacking = {it.identity for it in quotas if it.topic == old} - {
+        it.identity for it in quotas if it.topic == new
+    }
+    for identity in sorted(lacking):
+        yield f"{identity} has a quota on {old}, but none on {new}; see: {command('quota list')}"
