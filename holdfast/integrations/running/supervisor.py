@@ -128,12 +128,16 @@ class Supervisor:
                 undo.callback(signal.signal, number, signal.signal(number, self._stop))
             for number in (signal.SIGUSR1, signal.SIGUSR2):
                 undo.callback(signal.signal, number, signal.signal(number, self._pass_on))
-            undo.callback(lambda: [each.close() for each in self._processes])
+            undo.callback(self._close_all)
             self._processes.extend(_Process() for _ in range(self._count))
             while self._kill_at == math.inf:
                 self._processes = [self._keep_running(each) for each in self._processes]
                 time.sleep(_POLL_SECONDS)
             return self._wait_for_all()
+
+    def _close_all(self) -> None:
+        for process in self._processes:
+            process.close()
 
     def _keep_running(self, process: _Process) -> _Process:
         """Return the process, or its successor once the pause after its end is over."""
