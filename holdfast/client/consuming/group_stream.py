@@ -14,6 +14,7 @@ from holdfast.client.consuming.lease_clock import AWAY_SECONDS
 from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.member_core import Phase
 from holdfast.client.model.events import Disconnected
+from holdfast.client.process.forking import FORKS
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.endpoint import Endpoint
@@ -53,6 +54,8 @@ class GroupStream(Link):
 
         super().__init__(*given, **named, count=None if metrics is None else count)
         self._give_up_after = give_up_after
+        #: The member wants a stream, and has none that the broker has answered. A fork waits for that.
+        self.is_away = True
         self._first_protocol = FirstProtocol()
         #: The times at which the broker was last heard and written to, and at which the event loop last ran.
         self._heard = self._said = self._turned = 0.0
@@ -66,6 +69,12 @@ class GroupStream(Link):
         self._each_second = each_second
         self._runner = self.loop.create_task(self._run())
         self._runner.add_done_callback(self.check_task)
+        self._runner.add_done_callback(self._forget_at_forks)
+        FORKS.members.add(self)
+
+    def _forget_at_forks(self, _: object) -> None:
+        self.is_away = False
+        FORKS.members.discard(self)
 
     async def leave(self, *, in_turn: bool) -> None:
         """Send a Leave when the client's throttle allows it, and wait until the broker ends the stream."""
@@ -156,6 +165,7 @@ class GroupStream(Link):
                 self._turned = self.loop.time()
             kind = self.hear(response)
             if kind == "assignment":
+                self.is_away = False
                 backoff.reset()
                 self._flush.set()
             elif kind == "delivery" and not self.core.credits.granted:
@@ -180,6 +190,9 @@ class GroupStream(Link):
                 return  # The member has left its group.
             except HoldfastError as failed:
                 error = failed.copy()  # The copy has no traceback that would keep the call alive.
+            if FORKS.under_way and error.retriable and not self.is_away:
+                error = UnavailableError("the process forks", metadata={"cause": "fork"})
+            self.is_away = True
             if self.core.is_assigned:
                 began, give_up, has_joined = self.loop.time(), None, True
                 self.core.leases.pulse(is_last=True)
@@ -198,7 +211,10 @@ class GroupStream(Link):
             self.tell(Disconnected(error))
             if is_bug:
                 logger.warning("a member's stream to %s has failed; it joins again: %s", self._server, error)
-            await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
+            if FORKS.under_way:
+                await FORKS.wait(self.timeout)  # A backoff would cost the leases.
+            else:
+                await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
 
     async def _check_cluster(self, timeout: float) -> None:
         """Check that the cluster can serve this stream, before each attempt to connect."""

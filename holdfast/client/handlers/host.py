@@ -19,6 +19,7 @@ from holdfast.client.handlers.shared_member import combine, replaces
 from holdfast.client.handlers.signals import catching, sparing_lifespan
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler
+from holdfast.client.process.child_signals import CHILD_SIGNALS
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import (
     FailedPreconditionError,
@@ -162,7 +163,8 @@ class HandlerHost:
         self._watch = watch = LoopWatch(self.handlers, self._ack_timeout, self._log_state)
         watch.start()
         try:
-            yield
+            with CHILD_SIGNALS.of_worker(catches=False):
+                yield
         finally:
             watch.close()
             self._running, self._watch = False, None

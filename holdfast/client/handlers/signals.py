@@ -9,6 +9,8 @@ import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 
+from holdfast.client.process.child_signals import CHILD_SIGNALS
+
 logger = logging.getLogger("holdfast.client.handlers.host")
 
 
@@ -22,6 +24,7 @@ def catching(react: Callable[[], object], loop: asyncio.AbstractEventLoop | None
         logger.info("received %s", signal.Signals(number).name)
         react()
 
+    undo.enter_context(CHILD_SIGNALS.of_worker(catches=True))
     for number in (signal.SIGTERM, signal.SIGINT):
         undo.callback(signal.signal, number, signal.getsignal(number))
         if loop is None:

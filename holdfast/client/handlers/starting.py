@@ -27,7 +27,7 @@ from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scope import Scope
 from holdfast.client.handlers.solo import Process
 from holdfast.client.handlers.subscriber import Handler, Options
-from holdfast.client.model.events import ReplayOffered, SubscriptionEvent, Welcomed
+from holdfast.client.model.events import Disconnected, ReplayOffered, SubscriptionEvent, Welcomed
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.merged_commits import MergedCommits
@@ -119,6 +119,8 @@ class Starter:
         )
 
         def heard(event: SubscriptionEvent) -> None:
+            if isinstance(event, Disconnected) and event.error.metadata.get("cause") == "fork":
+                return  # The member is back in a moment, so neither the log nor the probes report a fault.
             event_log.hear(event)
             if isinstance(event, Welcomed) and replay is None and (has := member.definition) is not None:
                 for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):

@@ -3,20 +3,27 @@
 gRPC needs its threads, but a child has only the thread that forked. So gRPC is shut down before a fork where
 possible: closed clients hold no gRPC objects, and clients of `connect_sync` disconnect briefly. An open
 asynchronous client keeps gRPC running. The child then gets an error if it opens a client.
+
+Brokers keep the leases of a disconnected member only briefly. So forks take turns, and each returns when the
+members are back in their groups.
 """
 
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures.thread  # noqa: F401  (Its fork hook takes a lock, and must do so after our wait.)
 import gc
 import logging
+import math
 import os
+import threading
 import time
 from collections.abc import Coroutine
 from typing import Any, Protocol
 from weakref import WeakSet
 
 from holdfast.client.process import grpc_core, poller
+from holdfast.client.process.child_signals import CHILD_SIGNALS
 from holdfast.common.collector import CollectorPause
 from holdfast.errors import FailedPreconditionError
 
@@ -27,7 +34,13 @@ _STOP_SECONDS = 30.0
 #: After such a wait has failed, forks wait only this long until one succeeds.
 _RETRY_SECONDS = 1.0
 #: The fork and the calls that wait for it check their conditions at this interval.
-_POLL_SECONDS = 0.005
+_POLL_SECONDS = 0.002
+#: While members are away, gRPC gets this long to stop before a fork searches the heap for its users.
+_QUICK_SECONDS = 0.5
+#: A fork waits at most this long for a member that it has disconnected, and for one that was away already.
+_REJOIN_SECONDS, _JOIN_SECONDS = 5.0, 0.25
+#: The next fork leaves the clients connected for as long as the members took to return, at most this long.
+_LONGEST_PAUSE = 1.0
 
 
 class Threaded(Protocol):
@@ -55,12 +68,28 @@ class Connected(Protocol):
         """Close the gRPC channels until the next call."""
 
 
+class Member(Protocol):
+    """Describes the stream of a group's member."""
+
+    #: The member wants a stream, and has none that the broker has answered.
+    is_away: bool
+
+
 class Forks:
     """Shuts gRPC down before a fork, and resets the clients in the child."""
 
     def __init__(self) -> None:
         self._connections: WeakSet[Connected] = WeakSet()
         self._clients: WeakSet[Threaded] = WeakSet()
+        self.members: WeakSet[Member] = WeakSet()
+        #: The threads that disconnect clients for a fork, in the order of their turns.
+        self._turns: list[int] = []
+        #: The members that the current fork waits for, and for how many seconds.
+        self._awaited: dict[Member, float] = {}
+        #: The monotonic time before which no fork disconnects the members again.
+        self._next_turn = -math.inf
+        #: The parts of gRPC that other libraries kept running before the last series of forks.
+        self._shared: set[str] = set()
         #: This list has an entry for each thread that is forking. No channel may be opened meanwhile.
         self.under_way: list[None] = []
         #: A client has been open since the last fork, so its gRPC objects may still exist.
@@ -106,8 +135,12 @@ class Forks:
 
     def before(self) -> None:
         """Shut down the clients' part of gRPC before a fork, and note what is left for the child."""
-        self.under_way.append(None)
         try:
+            try:
+                if self.members and (threads := self._client_threads()):
+                    self._take_turn(list(threads))
+            finally:
+                self.under_way.append(None)
             if self._used:
                 self._used = bool(self._connections)
                 # A collection in another thread could be in the middle of gRPC's shutdown at the fork.
@@ -116,41 +149,84 @@ class Forks:
                 poller.warn_if_ordinary()
         finally:  # Python forks even if a signal's handler interrupts the wait.
             self._left = self._inherited.at_fork()
+            CHILD_SIGNALS.before()
+
+    def _client_threads(self) -> dict[Any, Threaded] | None:
+        """Return the synchronous clients by event loop, or None if no other thread can end some calls."""
+        connections = list(self._connections)
+        threads = {loop: each for each in list(self._clients) if (loop := each.loop) and loop.is_running()}
+        if asyncio._get_running_loop() in threads or any(each.loop not in threads for each in connections):
+            return None
+        return threads
+
+    def _take_turn(self, loops: list[object]) -> None:
+        """Wait until earlier forks have their members back, and do the slow work before the disconnection."""
+        self._turns.append(thread := threading.get_ident())
+        while self._turns[0] != thread:
+            time.sleep(_POLL_SECONDS)
+        # Other threads' calls would never end if forks followed each other without a pause.
+        time.sleep(max(0.0, self._next_turn - time.monotonic()))
+        if time.monotonic() - self._next_turn > _LONGEST_PAUSE:  # A series of forks shares one search.
+            self._shared = grpc_core.shared_parts(loops)
+        self._awaited = {
+            each: _JOIN_SECONDS if each.is_away else _REJOIN_SECONDS for each in list(self.members)
+        }
 
     def _stop_grpc(self) -> None:
         """Disconnect the synchronous clients, and wait until gRPC has stopped or is known to keep running."""
         connections = list(self._connections)
-        threads = {loop: each for each in list(self._clients) if (loop := each.loop) and loop.is_running()}
-        if asyncio._get_running_loop() in threads or any(each.loop not in threads for each in connections):
-            return  # No other thread can end the calls of that client.
+        if (threads := self._client_threads()) is None or (self._awaited and "poller" in self._shared):
+            return
         deadline = time.monotonic() + self._patience
         for connection in connections:
-            threads[connection.loop].try_run(connection.disconnect(), deadline - time.monotonic())
-        pause = _POLL_SECONDS
+            if client := threads.get(connection.loop):
+                client.try_run(connection.disconnect(), deadline - time.monotonic())
+        closed = time.monotonic()
         while time.monotonic() < deadline:
             polled = poller.is_running()
             # The thread that frees the last call still holds a lock of gRPC when the poller has ended, and
             # a child would wait for that lock forever. After one more turn, each loop has released it.
             for client in threads.values():
                 client.try_run(asyncio.sleep(0), deadline - time.monotonic())
-            if not grpc_core.is_stopping(list(threads)) and polled == poller.is_running():
+            waited = time.monotonic() - closed
+            if not self._is_stopping(list(threads), waited) and polled == poller.is_running():
                 self._patience = _STOP_SECONDS
                 return
-            time.sleep(pause)
-            pause = min(2 * pause, 0.1)
+            time.sleep(min(max(_POLL_SECONDS, waited / 4), 0.1))
         logger.warning("gRPC did not stop within %g s, so the forked child may fail", self._patience)
         self._patience = _RETRY_SECONDS
 
+    def _is_stopping(self, loops: list[object], waited: float) -> bool:
+        """Tell whether gRPC is still stopping. The heap is searched last, as that can outlast leases."""
+        if not self._awaited or waited > _QUICK_SECONDS:
+            return grpc_core.is_stopping(loops, waited)
+        if waited > _QUICK_SECONDS / 10 and poller.is_running():
+            gc.collect(1)  # The error of an interrupted call may be in a new reference cycle.
+        return bool(grpc_core.running_parts() - self._shared)
+
     def after_in_parent(self) -> None:
-        """Allow new channels in the parent after a fork."""
+        """Allow new channels in the parent after a fork, and wait until the members are back."""
         self.under_way.pop()
+        thread, began = threading.get_ident(), time.monotonic()
+        try:
+            CHILD_SIGNALS.after_in_parent()
+            while self._turns[:1] == [thread] and any(
+                each.is_away and time.monotonic() - began < seconds for each, seconds in self._awaited.items()
+            ):
+                time.sleep(_POLL_SECONDS)
+        finally:
+            if self._turns[:1] == [thread]:
+                self._awaited, now = {}, time.monotonic()
+                self._next_turn = now + min(now - began, _LONGEST_PAUSE)
+            if thread in self._turns:
+                self._turns.remove(thread)
 
     def after_in_child(self) -> None:
         """Reset the inherited clients in the child."""
         clients, connections = list(self._clients), list(self._connections)
         # The child never frees the parent's objects. Freeing them would break gRPC and the event loops, and
         # close files that the parent shares.
-        self._kept += [clients, connections]
+        self._kept += [clients, connections, self._awaited]
         for connection in connections:
             for task in asyncio.all_tasks(connection.loop):
                 self._kept.append(task)
@@ -159,9 +235,11 @@ class Forks:
         if connections and self._inherited.fault:
             gc.freeze()
         self._connections, self._clients = WeakSet(), WeakSet()
+        self.members, self._turns, self._awaited, self._next_turn = WeakSet(), [], {}, -math.inf
         self.under_way, self._used = [], False
         for client in clients:
             client.renew()
+        CHILD_SIGNALS.after_in_child()
 
 
 FORKS = Forks()

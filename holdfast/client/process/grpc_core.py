@@ -12,12 +12,15 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib import import_module
+from typing import Any
 
 import grpc
 
 from holdfast.client.process import poller
 
 _CYGRPC = import_module("grpc._cython.cygrpc")
+_ASYNC_USERS = {_CYGRPC.AioChannel, _CYGRPC.AioServer}
+_SYNC_USERS = {_CYGRPC.Channel, _CYGRPC.Server}
 #: Names of gRPC's own threads. The fork handlers start the timer's thread again in a child.
 _TIMER = "grpc_global_tim"
 _THREADS = frozenset(("event_engine", "lifeguard", _TIMER, "grpc_shutdown"))
@@ -25,6 +28,9 @@ _THREADS = frozenset(("event_engine", "lifeguard", _TIMER, "grpc_shutdown"))
 _NEEDS_ALL_HANDLERS = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80)
 #: A new thread sets its own name, so a child waits this long for the timer's name to appear.
 _NAMING_SECONDS = 5.0
+#: If gRPC runs this long without a visible channel, something hidden uses it, such as a channel that
+#: ``gc.freeze`` has taken out of the collector's lists. Brokers keep a member's leases for 1.5 s.
+_HIDDEN_USER_SECONDS = 1.0
 
 
 @dataclass(slots=True)
@@ -55,31 +61,62 @@ class Remains:
         return self.fault
 
 
-def is_stopping(loops: Sequence[object]) -> bool:
+def running_parts() -> set[str]:
+    """Return which of gRPC's ``poller`` and ``core`` still run."""
+    if poller.is_running():
+        return {"poller", "core"}
+    return {"core"} if _threads() else set()
+
+
+def shared_parts(loops: Sequence[object]) -> set[str]:
+    """Collect the garbage, and return the parts that would run without the channels of these loops."""
+    gc.collect()
+    kinds = {type(each) for each in _find(_ASYNC_USERS | _SYNC_USERS) if not _is_channel_of(loops, each)}
+    if kinds & _ASYNC_USERS:
+        return {"poller", "core"}
+    return {"core"} if kinds else set()
+
+
+def is_stopping(loops: Sequence[object], waited: float) -> bool:
     """Tell whether gRPC still runs, but only for closed channels of these event loops.
 
-    gRPC's poller ends when the last asynchronous channel or call is freed, and the core's threads end some
-    milliseconds later. Channels and servers of other libraries keep them running for good.
+    gRPC's poller ends when the last asynchronous channel or call is freed. A thread of the core may release
+    the last connection later, and only then does the core shut down. It holds a lock meanwhile, for which a
+    child would wait forever. Channels and servers of other libraries keep gRPC running for good.
+
+    Args:
+        waited: the seconds since the channels were closed.
     """
     if poller.is_running():
         gc.collect()  # A reference cycle may keep an ended call alive.
-    users: set[type] = {_CYGRPC.AioChannel, _CYGRPC.AioServer}
+    kinds = _ASYNC_USERS
     if not poller.is_running():
-        if not (names := _threads()) or (poller.HAS_FORK_HANDLERS and _TIMER in names):
-            return False  # The timer ends with the poller, unless synchronous channels use the core.
-        users = {_CYGRPC.Channel, _CYGRPC.Server}
-    return all(
-        # A channel's loop is no public attribute, but it is among the objects that the channel refers to.
-        type(each) is _CYGRPC.AioChannel
-        and each.closed()
-        and any(one in loops for one in gc.get_referents(each))
-        for each in gc.get_objects()
-        if type(type(each)) is type and type(each) in users  # Another metaclass may be unhashable.
-    )
+        if not _threads():
+            return False
+        kinds = _SYNC_USERS
+    if not (users := _find(kinds)):
+        # The core stops its timer when its shutdown begins, and that always ends.
+        return waited < _HIDDEN_USER_SECONDS or not (poller.is_running() or _TIMER in _threads())
+    return all(_is_channel_of(loops, each) and each.closed() for each in users)
+
+
+def _find(kinds: set[type]) -> list[Any]:
+    # Another metaclass may be unhashable.
+    return [each for each in gc.get_objects() if type(type(each)) is type and type(each) in kinds]
+
+
+def _is_channel_of(loops: Sequence[object], user: object) -> bool:
+    # A channel's loop is no public attribute, but it is among the objects that the channel refers to.
+    return type(user) is _CYGRPC.AioChannel and any(one in loops for one in gc.get_referents(user))
 
 
 def _threads() -> set[str]:
     """Return the names of the running threads of gRPC's core."""
+    # While one list is read, the last listed thread may start the thread of the shutdown and end.
+    return _list_threads() or _list_threads()
+
+
+def _list_threads() -> set[str]:
     names = set()
     with contextlib.suppress(OSError):
         for number in os.listdir("/proc/self/task"):  # A thread may end after it is listed.

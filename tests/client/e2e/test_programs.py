@@ -280,6 +280,45 @@ for _ in range(2):
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="the threads of gRPC are found in /proc")
+def test_a_fork_waits_for_a_shutdown_that_begins_after_the_poller_has_ended(program: Program) -> None:
+    """A thread of the core can hold the last reference to gRPC. Here a completion queue stands for it."""
+    done = program(f"""{FORK_AND_CALL}
+from grpc._cython import cygrpc
+from holdfast.client.process import grpc_core, poller
+grpc_core._HIDDEN_USER_SECONDS = 20
+bus = holdfast.connect_sync(A)
+references, is_stopping = [cygrpc.CompletionQueue()], grpc_core.is_stopping
+def release_late(*arguments):
+    has_ended, answer = not poller.is_running(), is_stopping(*arguments)
+    if has_ended and answer:
+        references.clear()
+    return answer
+grpc_core.is_stopping = release_late
+child = fork()
+print(grpc_core._threads(), status(child))
+""")
+    assert (done.stdout, done.stderr) == ("set() 0\n", "")
+
+
+@pytest.mark.slow
+def test_a_fork_waits_only_briefly_for_a_channel_that_is_frozen(program: Program) -> None:
+    done = program("""
+import gc, grpc
+async def main():
+    async with grpc.aio.insecure_channel(A):
+        gc.freeze()
+        with holdfast.connect_sync(A):
+            if not os.fork():
+                os._exit(0)
+            print(os.wait()[1])
+asyncio.run(main())
+""")
+    assert done.stdout == "0\n"
+    assert "did not stop" not in done.stderr
+
+
+@pytest.mark.slow
 def test_forks_in_the_middle_of_a_replay_and_of_publishing(program: Program) -> None:
     done = program(f"""{FORK_AND_CALL}
 bus = holdfast.connect_sync(A)

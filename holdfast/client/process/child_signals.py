@@ -1,0 +1,54 @@
+"""Keeps the signals of a worker's forked children away from the worker.
+
+A child inherits the worker's signal handlers, and the socket through which a signal wakes the worker's event
+loop. It would ignore SIGTERM, and the worker would stop in its place.
+"""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+
+class ChildSignals:
+    """Gives the children of a worker Python's default reactions to Ctrl-C and SIGTERM."""
+
+    def __init__(self) -> None:
+        #: This list has an entry for each running worker, which tells whether it catches the signals itself.
+        self._workers: list[bool] = []
+        #: The signal masks that the forking threads had.
+        self._masks: dict[int, set[int | signal.Signals]] = {}
+
+    @contextmanager
+    def of_worker(self, *, catches: bool) -> Iterator[None]:
+        """Reset the signals of the children that are forked during this block."""
+        workers = self._workers
+        workers.append(catches)
+        try:
+            yield
+        finally:
+            workers.remove(catches)
+
+    def before(self) -> None:
+        """Block all signals, because a child may get one before it has reset its handlers."""
+        if self._workers:
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+            self._masks[threading.get_ident()] = mask
+
+    def after_in_parent(self) -> None:
+        """Unblock the signals."""
+        if (mask := self._masks.pop(threading.get_ident(), None)) is not None:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def after_in_child(self) -> None:
+        """Reset the handlers if they are the worker's or an event loop's, and unblock the signals."""
+        workers, self._workers = self._workers, []
+        if workers and (signal.set_wakeup_fd(-1) != -1 or any(workers)):
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+        self.after_in_parent()
+
+
+CHILD_SIGNALS = ChildSignals()
