@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ from holdfast.client.client import Client
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads, uses_gevent
 from holdfast.client.process.unsent_at_exit import LAST_SECONDS, exit_guard
+from holdfast.client.publishing.failed_sends import FailedSends
 from holdfast.errors import ClosedError, FailedPreconditionError, HoldfastError, OverloadedError
 
 _T = TypeVar("_T")
@@ -24,6 +26,8 @@ _Sent = tuple[tuple[Any, ...], dict[str, Any], Context]
 
 #: So many records may wait for the loop's thread.
 _HANDED = 1000
+#: Records that found the buffer full are offered again at this interval.
+_RETRY_SECONDS = 0.1
 
 #: Seconds for what needs no broker.
 _LAST_MOMENT = 1.0
@@ -59,6 +63,8 @@ class ThreadedClient:
         self._handing = False
         self._lock = threading.Lock()
         self._lost: Exception | None = None
+        self._failed_sends = FailedSends()
+        self._retry: asyncio.TimerHandle | None = None
 
     # -- life -------------------------------------------------------------------
 
@@ -207,6 +213,7 @@ class ThreadedClient:
             self._lost = self._lost or error
         finally:
             await self.client._close(failed=failed)
+            self._hand_over()  # The closed client refuses the blocked records, so their loss is logged.
 
     def finish(self, seconds: float) -> str:
         """Deliver what was sent, for at most so long: the program ends. What went wrong, or nothing."""
@@ -288,6 +295,11 @@ class ThreadedClient:
             if topic in self._blocked or not self._send(sent):
                 self._blocked.setdefault(topic, deque()).append(sent)
             self._handed.popleft()
+        if self._retry is not None:
+            self._retry.cancel()
+        # The program may never call again, and blocked records must not wait for that.
+        loop = asyncio.get_running_loop()
+        self._retry = loop.call_later(_RETRY_SECONDS, self._hand_over) if self._blocked else None
 
     def _send(self, sent: _Sent) -> bool:
         """Give one record to the client; return False if it has to wait for capacity."""
@@ -298,6 +310,7 @@ class ThreadedClient:
             return False
         except Exception as error:  # noqa: BLE001  (those behind it must not wait for it)
             self._lost = self._lost or error
+            self._failed_sends.log(str(arguments[0]), error, time.monotonic())
         return True
 
     async def settle_sent(self, topic: str | None = None) -> None:

@@ -16,6 +16,7 @@ from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.model.events import Assigned, SubscriptionEvent
 from holdfast.errors import ClosedError, InvalidArgumentError, UnavailableError, UnknownTopicError
 from tests.support.fake_bus import FakeCluster
+from tests.support.waiting import eventually_sync
 
 
 @pytest.fixture
@@ -277,3 +278,27 @@ def test_leaving_with_an_error(cluster: FakeCluster) -> None:
     bus = holdfast.connect_sync(cluster.endpoints)
     bus.__exit__(ValueError, ValueError(), None)
     assert threading.active_count() == before
+
+
+def test_a_send_that_the_client_refuses_is_logged_before_any_flush(cluster, caplog):
+    with holdfast.connect_sync(cluster.endpoints) as bus:
+        bus.send("t", b"x", priority="highest")
+        eventually_sync(lambda: "a send to topic t has failed" in caplog.text, interval=0.001)
+        with pytest.raises(InvalidArgumentError):
+            bus.flush()
+
+
+@pytest.mark.slow
+def test_a_record_that_found_the_buffer_full_is_sent_without_another_call(cluster, monkeypatch):
+    send, refusals = holdfast.Client.send, [holdfast.errors.OverloadedError("the buffer is full")]
+
+    def send_unless_full(*arguments, **options):
+        if refusals:
+            raise refusals.pop()
+        send(*arguments, **options)
+
+    monkeypatch.setattr(holdfast.Client, "send", send_unless_full)
+    with holdfast.connect_sync(cluster.endpoints) as bus:
+        bus.create_topic("t", partitions=1)
+        bus.send("t", b"x")
+        eventually_sync(lambda: cluster.values("t") == [[b"x"]])
