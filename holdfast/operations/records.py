@@ -1,12 +1,14 @@
-"""Reads a single record, and the errors with which groups have failed on it."""
+"""Reads a single record, its key and tenant, and the errors with which groups have failed on it."""
 
 from __future__ import annotations
 
 from contextlib import aclosing
+from typing import NamedTuple
 
 import msgspec
 
-from holdfast import Client, FoundRecord, Record, RecordInGroup
+from holdfast import Client, DeadLetter, FoundRecord, Record, RecordInGroup, RetryingRecord, StuckRecord
+from holdfast.common.tenants import tenant_in
 from holdfast.errors import HoldfastError
 from holdfast.headers import DEAD_ERRORS
 from holdfast.text.places import format_place
@@ -37,6 +39,40 @@ async def read_one(
         f"there is no record {format_place(topic, partition, offset)}; "
         "retention, compaction or an erase may have removed it"
     )
+
+
+class Labels(NamedTuple):
+    """Holds the key and the tenant by which people know a record. Each is empty if it is not known."""
+
+    key: bytes = b""
+    tenant: bytes = b""
+
+
+class Labeller:
+    """Finds the labels of the records in one list. It reads each group's definition once."""
+
+    def __init__(self, bus: Client) -> None:
+        self._bus = bus
+        self._fair_by: dict[str, str | None] = {}
+
+    async def label(self, group: str, record: Record | DeadLetter) -> Labels:
+        """Return the labels of a record that ``group`` has read."""
+        if group not in self._fair_by:
+            try:
+                definition = (await self._bus.group(group)).definition
+            except HoldfastError:  # The group is gone or hidden, or the dead letter is a route's.
+                definition = None
+            self._fair_by[group] = None if definition is None else definition.fair_by
+        return Labels(record.key or b"", tenant_in(record.key, record.headers, self._fair_by[group]))
+
+    async def read(self, group: str, place: RetryingRecord | StuckRecord) -> Labels:
+        """Read a record, and return its labels. A record that the caller cannot read has none."""
+        try:
+            return await self.label(
+                group, await read_one(self._bus, place.topic, place.partition, place.offset)
+            )
+        except HoldfastError:
+            return Labels()
 
 
 async def last_errors(bus: Client, found: FoundRecord, timeout: float | None = None) -> dict[str, str]:

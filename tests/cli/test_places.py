@@ -43,7 +43,17 @@ def test_where_accepts_every_spelling(words, capsys):
 
 @pytest.mark.parametrize(
     "line",
-    ["t", "t 3", "3:17", "t[3]@17 t[3]@18", "t[3]@17 --key k", "t --key k --trace 1", "t[3]@" + "9" * 20],
+    [
+        "",
+        "--trace 1",
+        "t",
+        "t 3",
+        "3:17",
+        "t[3]@17 t[3]@18",
+        "t[3]@17 --key k",
+        "t --key k --trace 1",
+        "t[3]@" + "9" * 20,
+    ],
 )
 def test_where_refuses_what_names_no_single_record(line, capsys):
     assert run(["where", *line.split()]) == USAGE

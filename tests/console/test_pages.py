@@ -591,3 +591,18 @@ async def test_an_action_on_an_error_covers_the_counted_records_and_no_others(sh
     assert (await shop.http.post(address, data=hidden_fields(question))).status_code == 303
     assert [it.offset for it in await shop.bus.retries("billing")] == [40, 41]
     assert len(shop.test.dead_letters("dead")) == letters
+
+
+@pytest.mark.slow
+async def test_the_lists_of_stuck_records_and_dead_letters_label_key_and_tenant(world):
+    for topic in ("orders", "dead"):
+        await world.bus.create_topic(topic, partitions=1)
+    await world.bus.create_group("billing", replace(DEFINITION, fair_by="customer"))
+    for key, customer in (("5", "acme"), ("7", MARKUP)):
+        await world.bus.publish("orders", b"x", key, headers={"customer": customer})
+    async with world.bus.join("billing") as member:
+        records = aiter(member)
+        await (await anext(records)).park(error="no")
+        await (await anext(records)).reject("never")
+    assert "Key 5 Tenant acme" in words(await get(world, "/groups/billing"))
+    assert f"Key 7 Tenant {MARKUP}" in words(await get(world, "/dead-letters/dead"))

@@ -16,6 +16,7 @@ from holdfast.client.model.groups import (
     RetryingRecord,
 )
 from holdfast.client.model.retry import Retry
+from holdfast.operations.records import Labels
 
 AT = datetime(2026, 11, 23, 12, tzinfo=UTC)
 
@@ -45,12 +46,12 @@ GROUP = GroupInfo(
 
 
 def test_records_that_wait(capsys: pytest.CaptureFixture[str]) -> None:
-    print_retries([WAITING, PARKED, RESTING], as_json=False)
+    print_retries([WAITING, PARKED, RESTING], as_json=False, labels=[Labels(b"7", b"acme")])
     assert capsys.readouterr().out.splitlines() == [
-        "RECORD           ATTEMPTS  STATE                              LAST ERROR",
-        "orders[0]@7             2  due 2026-11-23T12:01:00Z           again",
-        "orders[1]@12345         1  parked                             asked for a person",
-        "orders[1]@12346         1  parked until 2026-11-23T12:00:00Z",
+        "RECORD           ATTEMPTS  STATE                              LAST ERROR          KEY  TENANT",
+        "orders[0]@7             2  due 2026-11-23T12:01:00Z           again               7    acme",
+        "orders[1]@12345         1  parked                             asked for a person  -    -",
+        "orders[1]@12346         1  parked until 2026-11-23T12:00:00Z                      -    -",
     ]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from contextlib import aclosing
 
 import holdfast
@@ -17,6 +18,7 @@ from holdfast.cli.output.printing import (
     shown_time,
     text_or_base64,
 )
+from holdfast.operations.records import Labeller
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
 
@@ -37,15 +39,18 @@ async def print_letters(
     """Print the dead letters as they arrive."""
     await note_unknown_group(bus, chosen.group)
     count = 0
-    table = _LetterTable(values=values)
+    # Scripts may count the columns, so later ones come last.
+    table = _LetterTable(["KEY", "VALUE", "TENANT"] if values else ["KEY", "TENANT"])
+    labeller, brief = Labeller(bus), as_json and not values
     try:
-        async with aclosing(bus.dead_letters(topic, chosen, limit=limit, brief=not values)) as letters:
+        async with aclosing(bus.dead_letters(topic, chosen, limit=limit, brief=brief)) as letters:
             async for letter in letters:
                 count += 1
                 if as_json:
                     print_json(as_dict(letter, values=values))
                 else:
-                    table.add(letter)
+                    key, tenant = await labeller.label(letter.group, letter)
+                    table.add(letter, key or b"-", *([letter.value] if values else []), tenant or b"-")
     finally:
         table.flush()
     if not count and not as_json:
@@ -153,14 +158,13 @@ def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
 class _LetterTable:
     """Prints dead letters under column names: aligned on a terminal, separated by tabs in a pipe."""
 
-    def __init__(self, *, values: bool) -> None:
-        self._values = values
-        self._columns = [*_COLUMNS, "KEY", "VALUE"] if values else _COLUMNS
+    def __init__(self, more_columns: Sequence[str] = ()) -> None:
+        self._columns = [*_COLUMNS, *more_columns]
         self._page: list[list[str]] = []
         self._started = False
 
-    def add(self, letter: DeadLetter) -> None:
-        cells = _cells(letter, values=self._values)
+    def add(self, letter: DeadLetter, *more: bytes) -> None:
+        cells = [*_cells(letter), *map(readable, more)]
         if sys.stdout.isatty():
             self._page.append(cells)
             if len(self._page) == _PAGE_ROWS:
@@ -177,11 +181,11 @@ class _LetterTable:
             self._page.clear()
 
 
-def _cells(letter: DeadLetter, *, values: bool) -> list[str]:
+def _cells(letter: DeadLetter) -> list[str]:
     origin = format_place(letter.origin_topic, letter.origin_partition, letter.origin_offset)
     nothing = "-" if letter.group else "not a dead letter: it was published to this topic directly"
     error = readable(letter.errors[-1][1].encode()) if letter.errors else nothing
-    cells = [
+    return [
         format_place(letter.topic, letter.partition, letter.offset),
         letter.group or "-",
         origin if letter.origin_topic else "-",
@@ -189,13 +193,10 @@ def _cells(letter: DeadLetter, *, values: bool) -> list[str]:
         shown_time(letter.dead_at),
         error,
     ]
-    if values:
-        cells += ["-" if letter.key is None else readable(letter.key), readable(letter.value)]
-    return cells
 
 
 def _print_sample(sample: tuple[DeadLetter, ...]) -> None:
-    table = _LetterTable(values=False)
+    table = _LetterTable()
     for letter in sample:
         table.add(letter)
     table.flush()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,6 +12,9 @@ from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import note, print_json, say
 from holdfast.text.sizes import counted
 
+if TYPE_CHECKING:
+    import holdfast
+
 Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Replay = Annotated[
@@ -20,6 +23,8 @@ Replay = Annotated[
         "--replay", metavar="REPLAY", help="Use the records of this named replay instead of the live records."
     ),
 ]
+#: The key and the tenant cost a read for each record, so only this many records show them.
+_LABELLED = 100
 _TIMEOUT = 10.0
 _NAME_RECORDS = "name records by --topic, --partition and --offset, by their places, or all by --all."
 
@@ -103,12 +108,16 @@ def retries(
     """List a group's retrying and parked records with their errors."""
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import print_retries
+    from holdfast.operations.records import Labeller, Labels
 
-    records = with_client(
-        endpoints, lambda bus: bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=timeout)
-    )
+    async def look(bus: holdfast.Client) -> tuple[list[holdfast.RetryingRecord], list[Labels]]:
+        found = await bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=timeout)
+        labeller = Labeller(bus)
+        return found, [await labeller.read(name, each) for each in found[: 0 if as_json else _LABELLED]]
+
+    records, labels = with_client(endpoints, look)
     if records or as_json:
-        print_retries(records, as_json)
+        print_retries(records, as_json, labels)
     else:
         note(f"no records of {name} {'are parked' if parked else 'wait'}")
 

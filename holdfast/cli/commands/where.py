@@ -40,13 +40,14 @@ class Event(NamedTuple):
 
 def where(
     words: Annotated[
-        list[str],
+        list[str] | None,
         typer.Argument(
-            metavar="PLACE",
+            metavar="[PLACE]",
             help="The record as logs and commands print it, in quotes: 'orders[0]@17'. "
-            "`orders 0 17` works too. With --key, --trace or --idempotency-key, give only the topic.",
+            "`orders 0 17` works too. With --key, --trace or --idempotency-key, give only the topic. "
+            "--key without a topic shows one timeline of the key across all topics that you may read.",
         ),
-    ],
+    ] = None,
     key: Annotated[
         str | None, typer.Option("--key", metavar="KEY", help="Find the records with this key.")
     ] = None,
@@ -72,17 +73,23 @@ def where(
     """
     from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
+    from holdfast.operations.timeline import key_timeline
 
+    words = words or []
     searches = sum(each is not None for each in (key, trace, idempotency_key))
-    if searches > 1 or (searches and (len(words) > 1 or "@" in words[0])):
+    if searches > 1 or (searches and (len(words) > 1 or "@" in "".join(words))) or not (words or key):
         raise typer.BadParameter(
-            "give either a place, or a topic with one of --key, --trace and --idempotency-key."
+            "give a place, or --key, or a topic with one of --key, --trace and --idempotency-key."
         )
-    topic, partition, offset = (words[0], 0, 0) if searches else _parse_place(words)
+    topic, partition, offset = ("".join(words), 0, 0) if searches else _parse_place(words)
     begin = to_place(parse_position(since, "--since"))
     key_bytes = original_bytes(key)
 
     async def find(bus: holdfast.Client) -> list[holdfast.FoundRecord]:
+        if key_bytes and not words:
+            timeline = await key_timeline(bus, key_bytes, begin, timeout)
+            note(f"found since {since}: {timeline.coverage}")
+            return [await bus.find_record(*each[1:], timeout=timeout) for each in timeline.entries]
         if not searches or idempotency_key is not None:
             one = await bus.find_record(
                 topic, partition, offset, idempotency_key=idempotency_key, timeout=timeout
@@ -102,7 +109,7 @@ def where(
 
     found = with_client(endpoints, look)
     if not found:
-        note(f"no such record in {topic} since {since}; use --since to search further back")
+        note(f"no such record in {topic or 'any topic'} since {since}; use --since to search further back")
     for each in found:
         if as_json:
             print_json(_as_dict(each))

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict
+from itertools import chain, repeat
 from operator import attrgetter
 from typing import Any
 
@@ -16,11 +18,12 @@ from holdfast.cli.output.printing import (
     say,
     shown_time,
 )
+from holdfast.operations.records import Labels
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.units import Seconds
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
-from holdfast.text.plain_text import plain, readable
+from holdfast.text.plain_text import plain, preview, readable
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:
@@ -123,24 +126,27 @@ def retry_dict(record: RetryingRecord) -> dict[str, Any]:
     }
 
 
-def print_retries(records: list[RetryingRecord], as_json: bool) -> None:
-    """Print records that wait: a table, or one object a line."""
+def print_retries(records: list[RetryingRecord], as_json: bool, labels: Sequence[Labels] = ()) -> None:
+    """Print records that wait: a table with the labels of the first ones, or one object a line."""
     if as_json:
         for record in records:
             print_json(retry_dict(record))
         return
     print_table(
-        ["RECORD", "ATTEMPTS", "STATE", "LAST ERROR"],
+        ["RECORD", "ATTEMPTS", "STATE", "LAST ERROR", "KEY", "TENANT"],
         [
             [
                 format_place(record.topic, record.partition, record.offset),
                 record.attempts,
                 _state(record),
                 readable(record.errors[-1][1].encode()) if record.errors else "",
+                *(preview(each, 60) or "-" for each in label),
             ]
-            for record in records
+            for record, label in zip(records, chain(labels, repeat(Labels())), strict=False)
         ],
     )
+    if 0 < len(labels) < len(records):
+        note(f"only the first {len(labels)} records show their key and tenant")
     _print_tracebacks(records)
     note("to act on a record: holdfast group retry|dead-letter|discard GROUP 'RECORD'")
 

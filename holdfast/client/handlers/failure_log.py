@@ -20,6 +20,7 @@ from holdfast.client.model.handler_errors import CommitFailed, ParkRecord, Paylo
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome, Verdict
+from holdfast.common.tenants import tenant_in
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview
 
@@ -169,7 +170,7 @@ class FailureLog:
             )
             fields["place"] = format_place(first.topic, first.partition, first.offset)
             if fair_by := self._policy.fair_by:
-                fields["tenant"] = preview((first.key if fair_by == "key" else first.header(fair_by)) or b"")
+                fields["tenant"] = preview(tenant_in(first.key, first.headers, fair_by))
             if verdict is not None:
                 fields["outcome"] = self._outcome(first, verdict)
         if len(records) > 1:

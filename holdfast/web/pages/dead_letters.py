@@ -14,7 +14,7 @@ from fastapi.responses import PlainTextResponse
 
 from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult, RetryingRecord
 from holdfast.errors import FailedPreconditionError
-from holdfast.operations.records import UnknownRecordError
+from holdfast.operations.records import Labeller, UnknownRecordError
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
@@ -103,7 +103,7 @@ async def dead_letters(request: Request, bus: Bus, topic: str, form: Form) -> Re
     brief, letters = await asyncio.gather(
         _list(bus, topic, chosen, MAX_GROUPED, brief=True), _list(bus, topic, chosen, PAGE_SIZE // 2)
     )
-    causes = causes_of(brief)
+    causes, labeller = causes_of(brief), Labeller(bus)
     shown = causes[:_MAX_CAUSES]
     names = list({cause.group for cause in shown} | {letter.group for letter in letters})
     rights = await asyncio.gather(*(_may_manage(bus, topic, name) for name in names))
@@ -117,6 +117,7 @@ async def dead_letters(request: Request, bus: Bus, topic: str, form: Form) -> Re
         count=len(brief),
         capped=len(brief) == MAX_GROUPED,
         letters=letters,
+        labels=[await labeller.label(letter.group, letter) for letter in letters],
         may_manage=dict(zip(names, rights, strict=True)),
     )
 

@@ -9,6 +9,7 @@ from typing import Literal
 from fastapi import APIRouter, Request, Response
 
 from holdfast.errors import AlreadySettledError
+from holdfast.operations.records import Labeller
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.dead_letters import pattern_of
@@ -48,6 +49,10 @@ async def group(request: Request, bus: Bus, name: str) -> Response:
         attempt(bus.retries(name, limit=_MAX_GATHERED)),
     )
     errors = Counter(map(pattern_of, retries)) if isinstance(retries, list) else None
+    labels = []
+    if isinstance(stuck, list) and info.definition is not None and info.definition.fair_by:
+        labeller = Labeller(bus)
+        labels = [await labeller.read(name, each) for each in stuck]
     names = {member.id: member.name or member.id for member in info.members}
     return page(
         request,
@@ -57,6 +62,7 @@ async def group(request: Request, bus: Bus, name: str) -> Response:
         owners={(it.topic, it.partition): names.get(it.owner, it.owner) for it in info.partitions},
         diagnosis=diagnosis,
         stuck=stuck,
+        tenants=[each.tenant for each in labels] or [b""] * _MAX_STUCK,
         errors=errors and errors.most_common(_MAX_STUCK),
         max_stuck=_MAX_STUCK,
         replays=replays,

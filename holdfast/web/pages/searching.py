@@ -1,4 +1,4 @@
-"""Searches and follows a topic, as events for the browser.
+"""Searches and follows a topic, or follows a key across topics, as events for the browser.
 
 The events are `rows` (HTML), `progress` and `end` (JSON). An event's id holds the offsets at which the
 browser can resume.
@@ -10,7 +10,7 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 
@@ -19,7 +19,8 @@ from holdfast.common.time_window import missed_in_words
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
-from holdfast.operations.records import last_errors
+from holdfast.operations.records import UnknownRecordError, last_errors, read_one
+from holdfast.operations.timeline import key_timeline
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
@@ -177,6 +178,21 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
             # Batches that have arrived already would otherwise keep other requests waiting.
             await asyncio.sleep(0)
     yield status("The search is complete.", "end", complete=True)
+
+
+async def timeline(bus: Client, key: str, since: str, start: Position) -> AsyncGenerator[bytes]:
+    """Yield the records of a key in all topics, oldest first."""
+    yield event(command("where", key=key, since=since), name="command")
+    yield progress("Searching.")
+    found = await key_timeline(bus, key.encode(), start)
+    for entry in found.entries:
+        with suppress(UnknownRecordError):  # Retention or an erase has removed the record meanwhile.
+            records = [await read_one(bus, *entry[1:])]
+            rows = fragment(
+                "record_rows.html", records=records, outcomes=await _outcomes(bus, records), across=True
+            )
+            yield event(rows, name="rows")
+    yield progress(f"Found since {since}: {found.coverage}.", 1.0, name="end")
 
 
 async def tail(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[bytes]:

@@ -1,4 +1,4 @@
-"""Serves the list of topics, and the records of one topic."""
+"""Serves the list of topics, the records of one topic, and those of one key."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from holdfast.web.pages.forms import Form
 from holdfast.web.pages.reading import ends_of, read_newest
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.rights import may
-from holdfast.web.pages.searching import Query, search, tail
+from holdfast.web.pages.searching import Query, search, tail, timeline
 from holdfast.web.streams import EventStream
 from holdfast.web.visitors import Bus
 
@@ -27,6 +27,21 @@ async def topics(request: Request, bus: Bus, form: Form) -> Response:
     skip = form.whole("skip") or 0
     summary = await bus.summary(form.text("q"), skip=skip, limit=PAGE_SIZE)
     return page(request, "topics.html", summary=summary, q=form.text("q"), skip=skip, size=PAGE_SIZE)
+
+
+@router.get("/timeline")
+async def show_timeline(request: Request, form: Form) -> Response:
+    """Show the form that follows a key across topics."""
+    return page(request, "timeline.html", form=form)
+
+
+@router.get("/timeline/search")
+async def search_timeline(bus: Bus, form: Form) -> Response:
+    """Stream the timeline of a key."""
+    form["since"] = form.text("since") or "1h"
+    start = form.position("since")
+    assert start is not None
+    return EventStream(timeline(bus, form["key"], form["since"], start))
 
 
 @router.get("/topics/{name}")

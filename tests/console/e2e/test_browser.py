@@ -58,6 +58,15 @@ async def one_click_finds_the_stuck_key(page):
         await expect(page.locator("#stuck")).to_contain_text(text, timeout=PATIENCE_MS)
 
 
+async def a_key_is_followed_across_topics(page):
+    await go(page, "Records")
+    await follow(page, "Find a key in all topics")
+    await loaded(page, page.get_by_label("Since"))
+    await page.get_by_label("Key", exact=True).fill(MARKUP)
+    await press(page, "Search")
+    await shows(page, "orders.eu[", "Found since 1h")
+
+
 async def publish_and_search(page):
     await go(page, "Records")
     await follow(page, "orders.eu")
@@ -152,6 +161,7 @@ async def test_every_page_works_while_brokers_are_killed(tmp_path):
             async with holdfast.connect(cluster.endpoints) as bus, running_shop(bus, orders_per_second=4):
                 await page.goto("/")
                 await publish_and_search(page)
+                await a_key_is_followed_across_topics(page)
                 await one_click_finds_the_stuck_key(page)
                 await redrive(page)
                 await the_tail_survives_the_leader(page, cluster, bus)

@@ -108,3 +108,16 @@ async def test_signing_out_ends_the_streams_of_that_session_only(cluster):
             assert (await next_event(ended))["event"] == "error"
             assert not any([line async for line in ended])
             assert (await next_event(lasting))["data"]["value"] == "later"
+
+
+async def test_a_timeline_has_only_the_topics_that_the_visitor_may_read(cluster):
+    await cluster.topics("salaries", "mails")
+    await cluster.allow("ada", "consume mails", "publish salaries")
+    for topic in ("orders", "salaries", "mails"):
+        await cluster.admin.publish(topic, f"in {topic}", "job-7")
+    ada = await cluster.admin.create_token("ada")
+    async with console(cluster) as http:
+        text = (await http.get("/timeline/search?key=job-7", headers=bearer(ada))).text
+    assert text.index("in orders") < text.index("in mails")
+    assert "salaries" not in text
+    assert "2 records in 2 topics that you may read." in text

@@ -205,9 +205,9 @@ async def test_parked_records_are_seen_and_restored(
 
         shown = await command("retries", "g", "--parked", "--limit", "2")
         assert shown == [
-            "RECORD  ATTEMPTS  STATE   LAST ERROR",
-            "t[0]@1         0  parked  no price",
-            "t[0]@2         0  parked  no price",
+            "RECORD  ATTEMPTS  STATE   LAST ERROR  KEY  TENANT",
+            "t[0]@1         0  parked  no price    -    -",
+            "t[0]@2         0  parked  no price    -    -",
         ]
         assert await command("restore", "g", "-t", "t", "-p", "0", "-o", "1", "t[0]@3") == [
             "restored 1 record"

@@ -111,6 +111,11 @@ async def test_on_the_command_line(tmp_path: Path) -> None:
         assert "no such record" in shown.stderr
         shown = await asyncio.to_thread(holdfast_command, "where", "t", "0", "0", "--json")
         assert json.loads(shown.stdout)["groups"][0]["stage"] == "not delivered"
+        await bus.create_topic("a")
+        await bus.publish("a", b"shipped", key=b"ada")
+        shown = await asyncio.to_thread(holdfast_command, "where", "--key", "ada")
+        assert re.findall(r"value\s+(.*)", shown.stdout) == ["2 books", "shipped"]
+        assert "found since 1h: 2 records in " in shown.stderr
         shown = await asyncio.to_thread(holdfast_command, "where", "t", status=2)
         assert "is not a record's place" in shown.stderr
 

@@ -1,0 +1,95 @@
+"""Finds the records of one key in all topics that the caller may read. Brokers keep no index of keys."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing, suppress
+from datetime import datetime
+from heapq import nlargest
+from typing import NamedTuple
+
+from holdfast import Client, Cut
+from holdfast.errors import HoldfastError, InvalidArgumentError, PermissionDeniedError, UnknownTopicError
+from holdfast.text.sizes import counted
+
+#: A timeline has the latest records. Each topic has its own bound, so that a busy one hides no other.
+MAX_PER_TOPIC, MAX_RECORDS = 20, 100
+MAX_SECONDS = 20.0
+_TOPICS_AT_ONCE = 8
+_TOPICS_NAMED = 5
+
+
+class Entry(NamedTuple):
+    """Holds a record's append time and place."""
+
+    append_time_us: int
+    topic: str
+    partition: int
+    offset: int
+
+
+class Timeline(NamedTuple):
+    """Holds a key's records, oldest first, and a sentence on what the search has covered."""
+
+    entries: list[Entry]
+    coverage: str
+
+
+async def key_timeline(
+    bus: Client, key: bytes, start: datetime | Cut | str | int, timeout: float | None = None
+) -> Timeline:
+    """Search all topics for the records of a key that were appended from ``start`` on.
+
+    Raises:
+        InvalidArgumentError: the key is empty, or ``start`` is an offset.
+    """
+    if not key or isinstance(start, int):
+        raise InvalidArgumentError("a search of all topics needs a key, and starts at a time such as 1d")
+    # Small topics go first, so that the time limit leaves only the largest ones unfinished.
+    topics = sorted(await bus.topics(timeout=timeout), key=lambda it: sum(p.bytes for p in it.partition_info))
+    found: dict[str, list[Entry]] = {topic.name: [] for topic in topics}
+    unfinished = dict.fromkeys(found, f"not finished within {MAX_SECONDS:g} s")
+    matched = denied = 0
+    trimmed: set[str] = set()
+    turns = asyncio.Semaphore(_TOPICS_AT_ONCE)
+
+    async def search(topic: str) -> None:
+        nonlocal matched, denied
+        batches = bus.replay_batches(
+            topic,
+            start=start,
+            time_basis="append",
+            timeout=timeout,
+            on_missed=lambda _: trimmed.add(topic),
+            join=True,
+        )
+        try:
+            async with turns, aclosing(batches):
+                async for batch in batches:
+                    rows = zip(batch.keys, batch.append_times_us, batch.offsets, strict=True)
+                    new = [Entry(time, topic, batch.partition, at) for it, time, at in rows if it == key]
+                    matched += len(new)
+                    found[topic] = nlargest(MAX_PER_TOPIC, found[topic] + new)
+                    await asyncio.sleep(0)  # Batches that have arrived would keep other tasks waiting.
+        except PermissionDeniedError:
+            denied += 1
+        except UnknownTopicError:
+            pass  # The topic was deleted meanwhile.
+        except HoldfastError as error:
+            unfinished[topic] = error.message
+            return
+        del unfinished[topic]
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(MAX_SECONDS):
+            await asyncio.gather(*map(search, found))
+    entries = nlargest(MAX_RECORDS, (entry for each in found.values() for entry in each))[::-1]
+    parts = [f"{counted(matched, 'record')} in {counted(len(found) - denied, 'topic')} that you may read"]
+    if matched > len(entries):
+        parts.append(f"shown are the latest {len(entries)}, at most {MAX_PER_TOPIC} of each topic")
+    if trimmed:
+        parts.append(f"retention has removed records of that time from {counted(len(trimmed), 'topic')}")
+    if unfinished:
+        named = ", ".join(f"{name} ({why})" for name, why in list(unfinished.items())[:_TOPICS_NAMED])
+        parts.append(f"the search is incomplete in {counted(len(unfinished), 'topic')}, such as {named}")
+    return Timeline(entries, "; ".join(parts))

@@ -1,0 +1,60 @@
+"""One key's records across topics, within the stated bounds."""
+
+import asyncio
+
+import pytest
+
+from holdfast.errors import InvalidArgumentError, UnavailableError
+from holdfast.operations import timeline
+from holdfast.operations.timeline import key_timeline
+
+
+@pytest.fixture
+async def bus(client, test):
+    for topic in ("uploads", "progress", "done"):
+        await client.create_topic(topic)
+    for topic, count in (("uploads", 1), ("progress", 30), ("done", 1)):
+        await client.publish_many(topic, ["x"] * (count + 1), ["other"] + ["job-7"] * count)
+        await test.advance(1)
+    return client
+
+
+async def test_a_busy_topic_hides_no_other(bus):
+    found = await key_timeline(bus, b"job-7", "earliest")
+    assert [each.topic for each in found.entries] == ["uploads", *["progress"] * 20, "done"]
+    assert found.entries[-2].offset - found.entries[1].offset == 19
+    assert found.entries[-2].offset >= 29
+    assert found.coverage == (
+        "32 records in 3 topics that you may read; shown are the latest 22, at most 20 of each topic"
+    )
+
+
+async def test_the_latest_records_are_kept(bus, monkeypatch):
+    monkeypatch.setattr(timeline, "MAX_RECORDS", 2)
+    found = await key_timeline(bus, b"job-7", "earliest")
+    assert [each.topic for each in found.entries] == ["progress", "done"]
+
+
+@pytest.mark.slow
+async def test_topics_that_hang_or_fail_are_named(bus, monkeypatch):
+    replay = bus.replay_batches
+
+    async def faulty(topic, **options):
+        if topic == "done":
+            raise UnavailableError("the archive is down")
+        async for batch in replay(topic, **options):
+            yield batch
+        if topic == "progress":
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(bus, "replay_batches", faulty)
+    monkeypatch.setattr(timeline, "MAX_SECONDS", 1.0)
+    found = await key_timeline(bus, b"job-7", "earliest")
+    assert {each.topic for each in found.entries} == {"uploads", "progress"}
+    assert "done (the archive is down)" in found.coverage
+    assert "progress (not finished within 1 s)" in found.coverage
+
+
+async def test_an_offset_is_no_start_for_all_topics(client):
+    with pytest.raises(InvalidArgumentError, match="starts at a time"):
+        await key_timeline(client, b"job-7", 5)
