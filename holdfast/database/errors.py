@@ -23,4 +23,7 @@ def no_driver(name: str, requirement: str) -> DatabaseError:
 
 def no_connection(given: object, wanted: str) -> DatabaseError:
     """Return the error for an object that is not the wanted kind of connection."""
-    return DatabaseError(f"{type(given).__module__}.{type(given).__qualname__} is not {wanted}")
+    text = f"{type(given).__module__}.{type(given).__qualname__} is not {wanted}"
+    if any(kind.__module__.startswith("django.") for kind in type(given).__mro__):
+        text += "; with Django, use publish() and subscriber(once=True) of holdfast.integrations.django"
+    return DatabaseError(text)

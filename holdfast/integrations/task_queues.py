@@ -17,9 +17,11 @@ from holdfast.errors import (
     ConfigurationError,
     GroupConflictError,
     PermissionDeniedError,
+    RecordTooLargeError,
     UnknownGroupError,
     UnknownTopicError,
 )
+from holdfast.records import DEFAULT_LIMITS
 from holdfast.text.durations import parse_duration_us
 
 logger = logging.getLogger("holdfast.integrations")
@@ -75,9 +77,9 @@ class QueueOptions:
 class TaskQueues:
     """Names, creates and fills the queues under one prefix."""
 
-    def __init__(self, options: QueueOptions) -> None:
+    def __init__(self, options: QueueOptions, bus: SyncClient | None = None) -> None:
         self.options = options
-        self.bus = shared_client(options)
+        self.bus = bus or shared_client(options)
         self.dead_letter = f"{options.prefix}dead"
         self._next_check: dict[str, float] = {}
 
@@ -138,7 +140,7 @@ class TaskQueues:
     ) -> None:
         """Store a task durably. If it is due later, ``cancel`` can remove it by its id until then."""
         topic = self.declare(queue, timeout)
-        if at is not None and at.timestamp() > time.time():
+        if at is not None and at.timestamp() > self.bus.clock.now().timestamp():
             self.bus.publish_later(
                 topic, value, at=at, name=valid_name(task_id) if task_id else None, timeout=timeout
             )
@@ -190,6 +192,17 @@ class TaskQueues:
                 timedelta(seconds=round(age)),
                 timedelta(milliseconds=topic.retention_ms),
             )
+
+
+def check_size(bus: SyncClient, topic: str, size: int, *, delayed: bool = False) -> None:
+    """Refuse a record that the brokers would refuse after the commit. Only a large one needs a broker."""
+    limit, advice = DEFAULT_LIMITS.max_record_bytes, "pass an id in place of the data"
+    if size > limit and not delayed:
+        advice += f", or raise the limit with `holdfast topic update {topic} --max-record SIZE`"
+        with suppress(UnknownTopicError):
+            limit = bus.topic(topic).max_record_bytes or limit
+    if size > limit:
+        raise RecordTooLargeError(f"a record of {size} bytes is over the limit of {limit} bytes: {advice}")
 
 
 def valid_name(text: str) -> str:

@@ -9,6 +9,7 @@ import pytest
 from holdfast.client.blocking.client import SyncClient, connect_sync
 from holdfast.integrations.task_queues import close_default_clients
 from holdfast.testing.embedded import embedded_broker_sync
+from holdfast.testing.sync_bus import SyncTestBus
 
 
 @pytest.fixture
@@ -28,3 +29,12 @@ def holdfast_bus(holdfast_broker: str) -> Iterator[SyncClient]:
     """Yield a synchronous client of ``holdfast_broker``."""
     with connect_sync(holdfast_broker) as bus:
         yield bus
+
+
+@pytest.fixture
+def django_bus(db: None) -> Iterator[SyncTestBus]:
+    """Yield a ``TestBus`` that runs a Django project's relay, handlers and tasks. It needs pytest-django."""
+    from holdfast.testing.django import project_test_bus  # noqa: PLC0415  (Django is optional)
+
+    with project_test_bus() as test:
+        yield test

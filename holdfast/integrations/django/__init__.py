@@ -1,8 +1,23 @@
-"""Provides a backend for Django's tasks. As an installed app, it adds ``manage.py holdfast_worker``."""
+"""Gives a Django project its client ``bus``, events that commit with its rows, and a backend for tasks.
 
+As an installed app, it adds system checks and ``manage.py holdfast_worker``.
+"""
+
+from holdfast import SyncClient
 from holdfast.integrations.extras import needs_extra
 
 with needs_extra("django"):
     from holdfast.integrations.django.backend import Backend
+    from holdfast.integrations.django.events import publish, resend, subscriber
+    from holdfast.integrations.django.project import project_client
 
-__all__ = ["Backend"]
+__all__ = ["Backend", "publish", "resend", "subscriber"]
+
+bus: SyncClient
+
+
+def __getattr__(name: str) -> SyncClient:
+    # Django imports this package before the settings are ready, and also for projects without a client.
+    if name != "bus":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return project_client()

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import json
+import time
 import uuid
 from collections.abc import Callable
 from dataclasses import fields
+from datetime import datetime
 from functools import partial
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections
 from django.utils import timezone
 
+from holdfast.integrations.django import project
+from holdfast.integrations.django.database import open_transactions
+from holdfast.integrations.django.events import publish
 from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
-from holdfast.integrations.task_queues import QueueOptions, TaskQueues, shared_client
+from holdfast.integrations.task_queues import QueueOptions, TaskQueues, check_size, shared_client
+from holdfast.records import DEFAULT_LIMITS
 
 #: Django makes a backend for each thread or request. Those with equal options share what they declared.
 _queues: dict[str, TaskQueues] = {}
@@ -28,19 +33,27 @@ class Backend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        known = ["on_commit", *(option.name for option in fields(QueueOptions))]
+        known = ["on_commit", "outbox", *(option.name for option in fields(QueueOptions))]
         if unknown := sorted(self.options.keys() - known):
             raise ImproperlyConfigured(f"TASKS[{alias!r}] has the unknown OPTIONS {unknown}; use {known}")
         options = {"prefix": "tasks.", **self.options}
         self._on_commit = options.pop("on_commit", True)
+        self.uses_outbox = options.pop("outbox", False)
+        self.has_own_client = not project.is_configured() or bool(options.keys() & {"address", "client"})
         self._queue_options = QueueOptions(**options)
+        if self.uses_outbox and (self.has_own_client or not self._on_commit or not self.queues):
+            raise ImproperlyConfigured(
+                f"TASKS[{alias!r}] has the option 'outbox', which needs the setting HOLDFAST and some "
+                "QUEUES, and excludes the options 'address', 'client' and 'on_commit'"
+            )
 
     @property
     def task_queues(self) -> TaskQueues:
         """Return the queues. Only this connects, so that a project can be imported without a broker."""
         key = repr(self.options)
-        if key not in _queues or _queues[key].bus is not shared_client(self._queue_options):
-            _queues[key] = TaskQueues(self._queue_options)
+        bus = shared_client(self._queue_options) if self.has_own_client else project.project_client()
+        if key not in _queues or _queues[key].bus is not bus:
+            _queues[key] = TaskQueues(self._queue_options, bus)
         return _queues[key]
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
@@ -50,11 +63,24 @@ class Backend(BaseTaskBackend):
             raise ImproperlyConfigured(f"workers cannot import {task.module_path}: move it out of the script")
         result = self.new_result(task, uuid.uuid4().hex, args, kwargs)
         call = {"id": result.id, "task": task.module_path, "args": result.args, "kwargs": result.kwargs}
-        store = partial(self._store, result, json.dumps(call, allow_nan=False))
-        if self._on_commit:
-            _after_commits(store)
+        at = task.run_after
+        if at is not None and timezone.is_naive(at):
+            at = timezone.make_aware(at, timezone.get_default_timezone())
+        if at is not None and self.uses_outbox:
+            call["run_after"] = at.isoformat()  # The outbox has no delays, so the worker delays the task.
+        value = json.dumps(call, allow_nan=False)
+        is_stored_later = self.uses_outbox or (self._on_commit and open_transactions())
+        # A smaller task must not make the backend connect before the commit.
+        if is_stored_later and len(value) > DEFAULT_LIMITS.max_record_bytes:
+            queues, delayed = self.task_queues, at is not None and at.timestamp() > time.time()
+            check_size(queues.bus, queues.topic(task.queue_name), len(value), delayed=delayed)
+        if self.uses_outbox:
+            publish(self.task_queues.topic(task.queue_name), value)
+            _after_commits(partial(self._announce_stored, result))
+        elif self._on_commit:
+            _after_commits(partial(self._store, result, value, at))
         else:
-            store()
+            self._store(result, value, at)
         return result
 
     def new_result(self, task: Any, task_id: str, args: Any, kwargs: Any) -> Any:
@@ -81,17 +107,17 @@ class Backend(BaseTaskBackend):
         # Django logs a receiver's error. Raising it would repeat a task that has succeeded.
         signal.send_robust(type(self), task_result=result)
 
-    def _store(self, result: Any, value: str) -> None:
-        at = result.task.run_after
-        if at is not None and timezone.is_naive(at):
-            at = timezone.make_aware(at, timezone.get_default_timezone())
+    def _store(self, result: Any, value: str, at: datetime | None) -> None:
         self.task_queues.put(result.task.queue_name, value, at=at, task_id=result.id)
+        self._announce_stored(result)
+
+    def _announce_stored(self, result: Any) -> None:
         self.announce(signals.task_enqueued, result, enqueued_at=timezone.now())
 
 
 def _after_commits(action: Callable[[], None]) -> None:
     """Call a function once this thread's open transactions have committed in all databases."""
-    waiting = {each for each in connections.all(initialized_only=True) if each.in_atomic_block}
+    waiting = set(open_transactions())
 
     def committed(connection: Any) -> None:
         waiting.remove(connection)

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 import sys
 import traceback
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from inspect import getattr_static
 from typing import Any
 
 from django.apps import apps
-from django.db import close_old_connections, reset_queries
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from holdfast import Record, RejectRecord
+from holdfast import Handler, Record, RejectRecord, subscriber
 from holdfast.integrations.django.backend import Backend
 from holdfast.integrations.django.framework import base, signals
+from holdfast.integrations.django.project import fresh_connections
+
+#: For this long, the brokers drop a task that a restarted relay publishes again.
+_IDEMPOTENCY_MS = 86_400_000
 
 
 @dataclass(frozen=True)
@@ -29,31 +33,35 @@ class Call:
     task: str
     args: list[Any]
     kwargs: dict[str, Any]
+    #: Only a task that has come through the outbox has this time.
+    run_after: datetime | None = None
 
 
-def add_handler(backend: Backend, queue: str, concurrency: int) -> None:
-    """Make the backend's client run the tasks of a queue."""
+def task_handler(backend: Backend, queue: str, concurrency: int = 1) -> Handler[Any, None]:
+    """Prepare a queue, and return the handler that runs its tasks."""
     queues = backend.task_queues
     topic = queues.prepare_worker(queue)
+    if backend.uses_outbox and not queues.bus.topic(topic).idempotency_ttl_ms:
+        queues.bus.change_topic(topic, idempotency_ttl_ms=_IDEMPOTENCY_MS)
 
     def run_task(call: Call, record: Record) -> None:
+        if call.run_after is not None and call.run_after > queues.bus.clock.now():
+            value = json.dumps(asdict(call) | {"run_after": None})
+            queues.put(queue, value, at=call.run_after, task_id=call.id)
+            return
         task = _find(call.task).using(queue_name=queue, backend=backend.alias)
-        # Django does this around each web request, and a worker gets none.
-        reset_queries()
-        close_old_connections()
         try:
             _run(backend, backend.new_result(task, call.id, call.args, call.kwargs), record)
         except SystemExit as error:
             # Management commands often end like this, and one task must not stop the worker.
             raise RuntimeError(f"the task called sys.exit({error.code!r})") from error
-        finally:
-            close_old_connections()
 
+    around = fresh_connections if backend.has_own_client else None  # The project's client has it already.
     # A prefetched task could wait behind a long one while another worker is idle.
-    subscribe = queues.bus.subscriber(
-        topic, group=topic, ordering="none", concurrency=concurrency, prefetch=concurrency
+    subscribe = subscriber(
+        topic, group=topic, ordering="none", concurrency=concurrency, prefetch=concurrency, around=around
     )
-    subscribe(run_task)
+    return subscribe(run_task)
 
 
 def _find(path: str) -> Any:

@@ -2,40 +2,95 @@
 
 from __future__ import annotations
 
+import sys
 from argparse import ArgumentParser
 from typing import Any
 
+from django.apps import apps
 from django.core.management.base import BaseCommand, CommandError
 
-from holdfast import HoldfastError
+from holdfast import HoldfastError, SyncClient
+from holdfast.integrations.django import project
 from holdfast.integrations.django.backend import Backend
+from holdfast.integrations.django.database import Outbox
+from holdfast.integrations.django.events import import_handlers
 from holdfast.integrations.django.framework import task_backends
-from holdfast.integrations.django.worker import add_handler
+from holdfast.integrations.django.worker import task_handler
+from holdfast.integrations.running.command import configure_logging, run_reloading, run_worker
+from holdfast.outbox import Relay
+from holdfast.text.durations import parse_seconds
+
+#: These options of `holdfast run` reach `run_worker` only if they are given.
+_RUN_OPTIONS = ("workers", "health", "log_level", "as_json")
 
 
 class Command(BaseCommand):
-    help = "Run tasks from Holdfast until SIGTERM or Ctrl-C."
+    help = "Run tasks until SIGTERM or Ctrl-C. With the setting HOLDFAST, also run handlers and the relay."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("--backend", default="default", help="The backend's name in TASKS.")
-        parser.add_argument("--queue", action="append", help="A queue to run; repeatable. Default: all.")
-        parser.add_argument("--concurrency", type=int, default=1, help="Tasks at a time for each queue.")
-        parser.add_argument("--grace", type=float, default=30, help="Seconds for tasks to finish at a stop.")
+        add = parser.add_argument
+        add("--backend", help="The backend's name in TASKS. Default: default.")
+        add("--queue", action="append", help="Run only the tasks of this queue; repeatable.")
+        add("--concurrency", type=int, default=1, help="Tasks at a time for each queue.")
+        add("--grace", type=parse_seconds, default=30, help="How long calls may run after a signal.")
+        add("--health", metavar="[HOST]:PORT", help="Serve /healthz for liveness and /readyz for readiness.")
+        add("--log-level", type=str.lower, choices=("debug", "info", "warning", "error"))
+        add("--json", dest="as_json", action="store_true", default=None, help="Log one JSON object per line.")
+        add = parser.add_mutually_exclusive_group().add_argument
+        add("--workers", type=int, help="Run this many processes, and restart a process that ends.")
+        add("--reload", action="store_true", help="Restart when a Python file changes.")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        alias = options["backend"]
-        backend = task_backends[alias] if alias in task_backends else None  # noqa: SIM401  (It has no `get`.)
-        if not isinstance(backend, Backend):
-            raise CommandError(f"TASKS[{alias!r}] must use holdfast.integrations.django.Backend")
-        queues = sorted(set(options["queue"] or backend.queues))
-        if not queues:
-            raise CommandError("QUEUES is empty, so name the queues with --queue")
-        if backend.queues and (unknown := set(queues) - backend.queues):
-            raise CommandError(f"unknown queue {min(unknown)!r}; QUEUES has {sorted(backend.queues)}")
-        try:
+        runs_project = project.is_configured() and not options["queue"]
+        backend, queues = _queues(options["backend"], options["queue"], runs_project=runs_project)
+        given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
+
+        def load() -> SyncClient:
+            bus = _project_worker() if runs_project else backend.task_queues.bus
             for queue in queues:
-                add_handler(backend, queue, options["concurrency"])
-            self.stdout.write(f"Running the tasks of: {', '.join(queues)}")
-            backend.task_queues.bus.run(grace=options["grace"])
+                bus.include(task_handler(backend, queue, options["concurrency"]))
+            if queues:
+                self.stdout.write(f"Running the tasks of: {', '.join(queues)}")
+            if not bus.handlers:
+                self.stdout.write("No installed app has handlers in a module named `handlers`")
+            return bus
+
+        try:
+            if options["reload"]:
+                configure_logging(given.get("log_level", "info"), as_json="as_json" in given)
+                arguments = [each for each in sys.argv if len(each) < 3 or not "--reload".startswith(each)]
+                run_reloading("django.core.management.execute_from_command_line", arguments, options["grace"])
+            elif not project.is_configured() and not given:
+                load().run(grace=options["grace"])  # This leaves logging alone, and fails without brokers.
+            elif status := run_worker(load, "holdfast_worker", grace=options["grace"], **given):
+                sys.exit(status)
         except HoldfastError as error:
             raise CommandError(str(error)) from error
+
+
+def _queues(chosen: str | None, names: list[str] | None, *, runs_project: bool) -> tuple[Any, list[str]]:
+    """Return the backend and the queues to run. A project with handlers need not have any."""
+    alias = chosen or "default"
+    backend = task_backends[alias] if alias in task_backends else None  # noqa: SIM401  (It has no `get`.)
+    if not isinstance(backend, Backend):
+        if runs_project and chosen is None:
+            return None, []
+        raise CommandError(f"TASKS[{alias!r}] must use holdfast.integrations.django.Backend")
+    if runs_project and backend.has_own_client:
+        raise CommandError(f"move the options 'address' and 'client' from TASKS[{alias!r}] to HOLDFAST")
+    queues = sorted(set(names or backend.queues))
+    if not queues and not runs_project:
+        raise CommandError("QUEUES is empty, so name the queues with --queue")
+    if backend.queues and (unknown := set(queues) - backend.queues):
+        raise CommandError(f"unknown queue {min(unknown)!r}; QUEUES has {sorted(backend.queues)}")
+    return backend, queues
+
+
+def _project_worker() -> SyncClient:
+    """Return the project's client, with the handlers of the installed apps and the relay."""
+    import_handlers()
+    bus = project.project_client()
+    if apps.is_installed(project.TABLES_APP):
+        outbox = Outbox()
+        bus.relay = Relay(bus, outbox, outbox.connect)
+    return bus

@@ -1,0 +1,70 @@
+"""Reads the setting ``HOLDFAST``, and makes the project's client."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import cache
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
+
+from holdfast import HoldfastError, connect
+from holdfast.integrations.django.client import ProjectClient
+
+TABLES_APP = "holdfast.integrations.django.tables"
+_DEFAULTS: dict[str, Any] = {"ADDRESS": None, "OPTIONS": {}, "DATABASE": DEFAULT_DB_ALIAS, "SETUP": None}
+
+
+def is_configured() -> bool:
+    """Tell whether the project has the setting. A project that uses only tasks does not need it."""
+    return getattr(settings, "HOLDFAST", None) is not None
+
+
+def setting(key: str) -> Any:
+    """Return an entry of ``HOLDFAST``, or its default."""
+    given = getattr(settings, "HOLDFAST", None)
+    if not isinstance(given, Mapping):
+        raise ImproperlyConfigured(f"the setting HOLDFAST must be a dict, such as {{}}, and not {given!r}")
+    if unknown := sorted(given.keys() - _DEFAULTS.keys()):
+        raise ImproperlyConfigured(f"HOLDFAST has the unknown keys {unknown}; use {list(_DEFAULTS)}")
+    return given.get(key, _DEFAULTS[key])
+
+
+@cache
+def project_client() -> ProjectClient:
+    """Return the project's client, which connects at its first call."""
+    try:
+        client = connect(setting("ADDRESS"), around=fresh_connections, lifespan=None, **setting("OPTIONS"))
+    except (HoldfastError, TypeError) as error:
+        raise ImproperlyConfigured(f"HOLDFAST has a wrong ADDRESS or wrong OPTIONS: {error}") from error
+    return ProjectClient(client, lazy=True)
+
+
+def database_alias() -> str:
+    """Return the name of the database that has the outbox and the inbox."""
+    alias: str = setting("DATABASE")
+    if not apps.is_installed(TABLES_APP):
+        raise ImproperlyConfigured(f"add {TABLES_APP!r} to INSTALLED_APPS, and run manage.py migrate")
+    if alias not in connections:
+        raise ImproperlyConfigured(f"HOLDFAST['DATABASE'] is {alias!r}; DATABASES has {list(connections)}")
+    if connections[alias].vendor not in ("postgresql", "sqlite"):
+        raise ImproperlyConfigured(
+            f"the outbox and the inbox need PostgreSQL or SQLite, but DATABASES[{alias!r}] uses "
+            f"{connections[alias].settings_dict['ENGINE']}"
+        )
+    return alias
+
+
+@contextmanager
+def fresh_connections(_: object = None) -> Iterator[None]:
+    """Replace broken and old database connections around a call, as Django does around a web request."""
+    reset_queries()
+    close_old_connections()
+    try:
+        yield
+    finally:
+        close_old_connections()

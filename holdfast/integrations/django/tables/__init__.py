@@ -1,0 +1,1 @@
+"""Gives a Django project the tables of the outbox and the inbox."""

@@ -1,0 +1,42 @@
+"""Declares the tables, so that Django migrates them and empties them between tests. Nothing queries them."""
+
+from typing import Any
+
+from django.db import models
+
+
+class MarkTime(models.Field):
+    """Stores the time of a mark as the inbox's statements do: in SQLite, as seconds."""
+
+    def db_type(self, connection: Any) -> str:
+        return "integer" if connection.vendor == "sqlite" else "timestamptz"
+
+
+class Outbox(models.Model):
+    id = models.BigAutoField(primary_key=True)
+    token = models.BinaryField()
+    topic = models.TextField()
+    rkey = models.BinaryField(null=True)
+    body = models.BinaryField()
+    headers = models.BinaryField()
+    created_us = models.BigIntegerField()
+    failed = models.TextField(null=True)
+
+    class Meta:
+        default_permissions = ()
+        indexes = [
+            models.Index(fields=["id"], condition=models.Q(failed=None), name="holdfast_outbox_id_idx")
+        ]
+
+
+class Inbox(models.Model):
+    pk = models.CompositePrimaryKey("consumer", "topic", "part", "off", "append_us")
+    consumer = models.TextField()
+    topic = models.TextField()
+    part = models.IntegerField()
+    off = models.BigIntegerField()
+    append_us = models.BigIntegerField()
+    at = MarkTime()
+
+    class Meta:
+        default_permissions = ()

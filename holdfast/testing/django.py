@@ -1,0 +1,107 @@
+"""Runs a Django project's relay, handlers and tasks on the test's own connections, without a broker."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+from unittest.mock import patch
+
+from django.apps import apps
+from django.db import Error, connections, transaction
+from django.test import TestCase
+
+from holdfast.client.model.clock import Clock
+from holdfast.integrations.django import backend, project
+from holdfast.integrations.django.database import Outbox, open_transactions
+from holdfast.integrations.django.events import import_handlers
+from holdfast.integrations.django.framework import task_backends
+from holdfast.integrations.django.worker import task_handler
+from holdfast.outbox.relay import Relay
+from holdfast.testing.bus import TestBus
+from holdfast.testing.sync_bus import SyncTestBus
+
+
+class HoldfastMixin:
+    """Gives each test of a ``TestCase`` a ``TestBus`` as ``self.bus``. List it before ``TestCase``."""
+
+    bus: SyncTestBus
+
+    def setUp(self: Any) -> None:
+        """Open the bus until the test ends."""
+        self.bus = self.enterContext(project_test_bus())
+        super().setUp()  # type: ignore[misc]
+
+
+@contextmanager
+def project_test_bus() -> Iterator[SyncTestBus]:
+    """Connect the project's client to a new ``TestBus``, with all that ``holdfast_worker`` would run."""
+    import_handlers()
+    bus = project.project_client()
+    bus.close()  # An earlier test without a bus may have opened the client.
+    backend._queues.clear()  # They remember the topics of the previous test.
+    with ExitStack() as stack:
+        stack.enter_context(patch.object(bus._client._host.starter.scope, "around", _in_savepoints))
+        for connection in connections.all():
+            stack.enter_context(patch.object(connection, "close"))
+        test = stack.enter_context(TestBus(bus, setup=project.setting("SETUP"), start=Clock().now()))
+        for each in task_backends.all():
+            if isinstance(each, backend.Backend) and not each.has_own_client:
+                for queue in sorted(each.queues):
+                    test.include(task_handler(each, queue))
+        if apps.is_installed(project.TABLES_APP):
+            test.include_relay(Relay(bus, _SharedOutbox(), _SharedConnection))
+        yield test
+
+
+@contextmanager
+def _in_savepoints(_: object) -> Iterator[None]:
+    """Make a call inside the test's transactions behave as it would in a worker, which has none.
+
+    A database error must not break the test's transaction. After another error the call's writes stay, and
+    after each call its ``on_commit`` callbacks run.
+    """
+    failure: Exception | None = None
+    shared = open_transactions()
+    with ExitStack() as stack:
+        for connection in shared:
+            # Django's helper leaves the callbacks in the list, where the test could run them again.
+            stack.callback(_drop_callbacks, connection, len(connection.run_on_commit))
+            stack.enter_context(TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True))
+        for connection in shared:
+            savepoint = transaction.atomic(connection.alias)
+            savepoint._from_testcase = True  # This allows `atomic(durable=True)` inside.
+            stack.enter_context(savepoint)
+        try:
+            yield
+        except Error:
+            raise
+        except Exception as error:  # noqa: BLE001  (it is raised when the savepoints are released)
+            failure = error
+    if failure is not None:
+        raise failure
+
+
+def _drop_callbacks(connection: Any, keep: int) -> None:
+    del connection.run_on_commit[keep:]
+
+
+class _SharedConnection:
+    """Lends the test's connection to the relay, without its commits."""
+
+    def __init__(self) -> None:
+        connection = connections[project.database_alias()]
+        self.vendor, self.cursor = connection.vendor, connection.cursor
+
+    def commit(self) -> None:
+        """Leave the test's transaction open."""
+
+
+class _SharedOutbox(Outbox):
+    """Takes no lock and closes nothing, because the connection is the test's."""
+
+    def lock(self, connection: Any) -> bool:
+        return True
+
+    def close(self, connection: Any) -> None:
+        pass

@@ -1,0 +1,250 @@
+"""Holds the project's own tests, which ``test_django_projects.py`` runs with pytest-django."""
+
+import re
+from datetime import timedelta
+from unittest.mock import patch
+
+import pytest
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import CommandError, call_command, load_command_class
+from django.db import connection, transaction
+from django.test import TestCase
+from django.utils import timezone
+
+from holdfast.cli.run import command_tree
+from holdfast.errors import RecordTooLargeError
+from holdfast.inbox import PostgresInbox, SqliteInbox
+from holdfast.integrations.django import bus, project, publish, resend, subscriber
+from holdfast.integrations.django.framework import task_backends
+from holdfast.integrations.django.tables.models import Inbox, Outbox
+from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox
+from holdfast.testing.django import HoldfastMixin
+
+from .handlers import book, write
+from .models import Entry
+
+#: With the second mark, the test has no transaction around it, and every commit is real.
+with_and_without_commits = pytest.mark.parametrize(
+    "mode", ["savepoints", pytest.param("commits", marks=pytest.mark.django_db(transaction=True))]
+)
+LARGE = "x" * (1 << 20) + "x"
+
+
+def entries():
+    return list(Entry.objects.order_by("id").values_list("text", flat=True))
+
+
+def values(test, topic):
+    return [record.value.decode() for record in test.records(topic)]
+
+
+@with_and_without_commits
+def test_an_event_is_stored_if_and_only_if_its_transaction_commits(django_bus, mode):
+    with transaction.atomic():
+        publish("booked", "rolled back")
+        transaction.set_rollback(True)
+    with transaction.atomic():
+        publish("booked", "100% :committed", key="k", headers={"customer": "ada"})
+        with transaction.atomic():
+            publish("booked", "savepoint")
+            transaction.set_rollback(True)
+    publish("booked", "no transaction")
+    django_bus.settle()
+    assert values(django_bus, "booked") == ["100% :committed", "no transaction"]
+    first = django_bus.records("booked")[0]
+    assert (first.key, dict(first.headers)) == (b"k", {"customer": b"ada"})
+    assert not Outbox.objects.exists()
+
+
+@pytest.mark.django_db(transaction=True, databases=["default", "other"])
+def test_a_transaction_in_another_database_is_refused():
+    with transaction.atomic("other"), pytest.raises(DatabaseError, match="in the database 'other'"):
+        publish("booked", "lost")
+
+
+@with_and_without_commits
+def test_effects_happen_once_after_a_failure_and_after_a_seek(django_bus, mode):
+    publish("payments", "fails once")
+    django_bus.advance(5)
+    bus.seek_group("book", None, "earliest")
+    django_bus.settle()
+    assert django_bus.attempts("book") == [1, 2, 1]
+    assert entries() == ["fails once"]
+    assert values(django_bus, "booked") == ["fails once in attempt 2"]
+
+
+@with_and_without_commits
+def test_a_hidden_database_error_does_not_acknowledge_the_record(django_bus, mode):
+    publish("payments", "hides an error")
+    django_bus.advance(5)
+    assert (len(django_bus.dead_letters("dead")), entries()) == (1, [])
+
+
+def test_a_direct_call_of_a_handler_leaves_no_mark(django_bus):
+    publish("payments", "delivered")
+    django_bus.settle()
+    book("called")
+    assert (entries(), Inbox.objects.count()) == (["delivered", "called"], 1)
+
+
+def test_the_inbox_prunes_old_marks_only(django_bus):
+    for text in ("old", "young"):
+        publish("payments", text)
+    django_bus.settle()
+    Inbox.objects.filter(off=0).update(at=0 if connection.vendor == "sqlite" else "2000-01-01Z")
+    django_bus.advance(61)
+    assert list(Inbox.objects.filter(part=0).values_list("off", flat=True)) == [1]
+
+
+@with_and_without_commits
+def test_a_plain_handler_keeps_its_writes_and_callbacks_when_it_fails(django_bus, mode):
+    publish("notes", "fails")
+    django_bus.settle()
+    assert entries() == ["fails", "after the commit"]
+
+
+def test_the_bus_neither_breaks_nor_commits_nor_closes_the_connection(django_bus):
+    before = connection.connection
+    with transaction.atomic():
+        publish("notes", "bad SQL")
+        publish("payments", "fine")
+        django_bus.advance(61)
+        assert entries() == ["fine"]
+        transaction.set_rollback(True)
+    assert (entries(), connection.connection) == ([], before)
+
+
+def test_a_row_that_was_set_aside_can_be_sent_again(django_bus):
+    publish("booked", "again")
+    Outbox.objects.update(failed="refused")
+    assert (resend("notes"), resend()) == (0, 1)
+    django_bus.settle()
+    assert values(django_bus, "booked") == ["again"]
+
+
+def test_tasks_go_through_the_outbox_and_wait_for_their_time(django_bus):
+    with transaction.atomic():
+        write.enqueue("rolled back")
+        transaction.set_rollback(True)
+    write.using(run_after=timezone.now() + timedelta(minutes=10)).enqueue("later")
+    write.enqueue("now")
+    assert Outbox.objects.count() == 2
+    django_bus.advance(timedelta(minutes=8))
+    assert (entries(), len(bus.delayed("tasks.default"))) == (["now"], 1)
+    django_bus.advance(timedelta(minutes=4))
+    assert entries() == ["now", "later"]
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("backend", ["default", "direct"])
+def test_a_large_task_is_refused_before_the_commit(django_bus, backend):
+    task = write.using(backend=backend)
+    topic = task.get_backend().task_queues.topic("default")
+    with transaction.atomic():
+        with pytest.raises(RecordTooLargeError, match=f"topic update {topic} --max-record"):
+            task.enqueue(LARGE)
+        task.enqueue("small")
+    bus.change_topic(topic.replace("default", "dead"), max_record_bytes=3 << 20)
+    bus.change_topic(topic, max_record_bytes=2 << 20)
+    with pytest.raises(RecordTooLargeError):
+        task.using(run_after=timezone.now() + timedelta(hours=1)).enqueue(LARGE)
+    task.enqueue(LARGE)
+    django_bus.settle()
+    assert [len(text) for text in entries()] == [5, len(LARGE)]
+
+
+def test_a_large_event_needs_a_topic_that_takes_it(django_bus):
+    with pytest.raises(RecordTooLargeError):
+        publish("booked", LARGE)
+    publish("large", LARGE)
+    django_bus.settle()
+    assert len(django_bus.records("large")) == 1
+
+
+class MixinTests(HoldfastMixin, TestCase):
+    @classmethod
+    def setUpTestData(cls):
+        publish("payments", "prepared")
+
+    def test_first(self):
+        self.bus.settle()
+        assert entries() == ["prepared"]
+
+    test_second = test_first
+
+
+def test_the_migration_makes_the_tables_that_the_other_outboxes_make(db):
+    call_command("makemigrations", "holdfast", check=True, dry_run=True)
+    kinds = (SqliteOutbox, SqliteInbox) if connection.vendor == "sqlite" else (PostgresOutbox, PostgresInbox)
+    kinds[0](table="plain_outbox").create(connection.connection)
+    kinds[1]("group", table="plain_inbox").create(connection.connection)
+
+    def shape(table):
+        with connection.cursor() as cursor:
+            columns = connection.introspection.get_table_description(cursor, table)
+            key = connection.introspection.get_primary_key_columns(cursor, table)
+        return key, [
+            (each.name, str(each.type_code).lower(), each.null_ok and each.name != "id") for each in columns
+        ]
+
+    for name in ("outbox", "inbox"):
+        assert shape(f"holdfast_{name}") == shape(f"plain_{name}")
+
+
+@pytest.mark.parametrize("outbox", [PostgresOutbox, SqliteOutbox])
+def test_the_other_outboxes_name_the_right_call(outbox):
+    with pytest.raises(DatabaseError, match=r"use publish\(\) .* holdfast.integrations.django"):
+        outbox().put(connection, "booked", "text")
+
+
+@pytest.mark.parametrize(
+    ("changed", "message"),
+    [
+        ({"HOLDFAST": "localhost:7450"}, "must be a dict"),
+        ({"HOLDFAST": None}, "must be a dict"),
+        ({"HOLDFAST": {"address": ""}}, r"unknown keys \['address'\]"),
+        ({"HOLDFAST": {"ADDRESS": "a b:x"}}, "ADDRESS.*not host:port"),
+        ({"HOLDFAST": {"OPTIONS": {"tokn": ""}}}, "OPTIONS.*tokn"),
+        ({"HOLDFAST": {"DATABASE": "main"}}, "'DATABASE'.*'main'"),
+        ({"HOLDFAST": {"SETUP": "missing.toml"}}, "'SETUP'.*missing.toml"),
+        ({"INSTALLED_APPS": ["holdfast.integrations.django"]}, "add '.*tables' to INSTALLED_APPS"),
+    ],
+)
+def test_the_checks_name_a_wrong_setting(settings, changed, message):
+    assert not checks.run_checks()
+    for name, value in changed.items():
+        setattr(settings, name, value)
+    with patch.object(project, "project_client", project.project_client.__wrapped__):
+        (error,) = checks.run_checks()
+    assert re.search(message, error.msg)
+
+
+def test_an_unsupported_database_is_named(db):
+    with patch.object(connection, "vendor", "mysql"):
+        assert "need PostgreSQL or SQLite" in checks.run_checks()[-1].msg
+        with pytest.raises(ImproperlyConfigured, match="need PostgreSQL or SQLite"):
+            publish("booked", "text")
+
+
+def test_handlers_that_cannot_work_are_refused():
+    async def handle(text: str): ...
+
+    with pytest.raises(ImproperlyConfigured, match="without async"):
+        subscriber("notes", group="other")(handle)
+    with pytest.raises(ImproperlyConfigured, match="batch="):
+        subscriber("notes", group="other", once=True, batch=5)(lambda records: None)
+
+
+def test_the_worker_refuses_a_backend_with_another_client():
+    with (
+        patch.object(task_backends["default"], "has_own_client", True),
+        pytest.raises(CommandError, match=r"from TASKS\['default'\] to HOLDFAST"),
+    ):
+        call_command("holdfast_worker")
+
+
+def test_the_worker_takes_all_options_of_holdfast_run():
+    parser = load_command_class("holdfast.integrations.django", "holdfast_worker").create_parser("", "")
+    wanted = {name for each in command_tree("run").commands["run"].params for name in each.opts}
+    assert {name for name in wanted if name.startswith("--")} <= parser._option_string_actions.keys()

@@ -1,0 +1,47 @@
+"""Defines the project's handlers and its task. A record's value says how its handler misbehaves."""
+
+from contextlib import contextmanager, suppress
+
+from django.db import DatabaseError, connection, transaction
+
+import holdfast
+from holdfast.integrations.django import publish, subscriber
+from holdfast.integrations.django.framework import base
+
+from .models import Entry
+
+TWICE = {"retry": holdfast.Retry(attempts=2), "dead_letter": "dead", "ordering": "none"}
+attempts = []
+
+
+@contextmanager
+def count_attempt(context):
+    attempts.append(context.attempt)
+    yield
+
+
+@subscriber("payments", group="book", once=True, around=count_attempt, **TWICE)
+def book(text: str):
+    Entry.objects.create(text=text)
+    publish("booked", f"{text} in attempt {attempts[-1]}")
+    if text == "fails once" and attempts[-1] == 1:
+        raise ConnectionError
+    if text == "hides an error":
+        with suppress(DatabaseError):
+            Entry.objects.create(text=None)
+
+
+@holdfast.subscriber("notes", group="note", **TWICE)
+def note(text: str):
+    with transaction.atomic(durable=True):
+        Entry.objects.create(text=text)
+        transaction.on_commit(lambda: Entry.objects.create(text="after the commit"))
+    if text == "fails":
+        raise ConnectionError
+    if text == "bad SQL":
+        connection.cursor().execute("SELECT * FROM missing")
+
+
+@base.task
+def write(text):
+    Entry.objects.create(text=text)

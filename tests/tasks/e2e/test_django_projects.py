@@ -1,0 +1,150 @@
+"""Runs the Django project in ``ledger/``: its own tests without a broker, and its worker with one."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import httpx
+import psycopg
+import pytest
+
+from holdfast.chaos.ports import free_ports
+from holdfast.chaos.postgres import MISSING, Postgres, find
+from tests.support.waiting import eventually_sync
+from tests.tasks.e2e.conftest import running, waiting
+
+HERE = Path(__file__).parent
+CASES = (
+    *("-m", "pytest", "-q", "-c", "/dev/null", "--rootdir", ".", "--noconftest", "--ds", "ledger.settings"),
+    *("--disable-plugin-autoload", "-p", "django", "-p", "holdfast.testing.fixtures"),
+    *("-p", "no:cacheprovider", "-W", "error", "ledger/cases.py"),
+)
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    if find() is None:
+        pytest.skip(MISSING)
+    with Postgres() as server:
+        yield server
+
+
+@pytest.fixture
+def database(request, monkeypatch, tmp_path):
+    """Point the project to PostgreSQL, or to a file of SQLite."""
+    monkeypatch.delenv("PGHOST", raising=False)
+    monkeypatch.setenv("SQLITE_FILE", str(tmp_path / "db"))
+    if request.param == "postgresql":
+        for name, value in re.findall(r"(\w+)=(\S+)", request.getfixturevalue("postgres").dsn):
+            monkeypatch.setenv(f"PG{name.upper()}", value)
+
+
+def run(*command, cwd=HERE):
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.release(but=["postgresql"])
+@pytest.mark.slow
+@pytest.mark.parametrize("database", ["postgresql", "sqlite"], indirect=True)
+def test_the_project_passes_its_own_tests(database):
+    run(sys.executable, *CASES)
+
+
+@pytest.fixture(scope="module")
+def python_with_django_6(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("django6")
+    python = sys.executable if sys.version_info >= (3, 12) else shutil.which("python3.12")
+    if shutil.which("micromamba") and sys.version_info < (3, 12):
+        run("micromamba", "create", "-qy", "-p", folder / "conda", "-c", "conda-forge", "python=3.12")
+        python = folder / "conda/bin/python"
+    if python is None:
+        pytest.skip("Django 6 needs Python 3.12: install it, or micromamba")
+    run(python, "-m", "venv", folder / "venv")
+    python, root = folder / "venv/bin/python", HERE.parents[2]
+    # A build leaves files beside its sources, so it gets a copy.
+    shutil.copytree(root, folder / "source", symlinks=True, ignore=shutil.ignore_patterns(".*", "tests"))
+    run(python, "-m", "pip", "install", f"{folder}/source[django,postgres]", "django>=6", "pytest-django")
+    return python
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("database", ["postgresql", "sqlite"], indirect=True)
+def test_the_project_passes_its_own_tests_with_django_6(python_with_django_6, database):
+    run(python_with_django_6, *CASES)
+
+
+@pytest.fixture
+def manage(endpoint, database):
+    with running(endpoint, "holdfast.cli", "apply", "ledger/bus.toml", "--yes") as process:
+        assert process.wait(60) == 0
+
+    def start(*arguments, settings="ledger.settings"):
+        return running(endpoint, "django", *arguments, DJANGO_SETTINGS_MODULE=settings)
+
+    with start("migrate", "--run-syncdb") as process:
+        assert process.wait(60) == 0
+    return start
+
+
+def shell(manage, code):
+    imports = "from ledger.handlers import *"
+    with manage("shell", "-v0", "-c", f"{imports}\n{code}") as process:
+        assert process.wait(60) == 0
+
+
+def wait_until_booked(bus, value):
+    eventually_sync(lambda: [each.value.decode() for each in bus.replay("booked")], lambda all: value in all)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("database", ["postgresql"], indirect=True)
+def test_the_worker_runs_relay_handlers_and_tasks_and_survives_a_restart_of_the_database(
+    bus, manage, postgres
+):
+    with manage("holdfast_worker", "--grace", "5s") as worker:
+        shell(manage, "publish('payments', 'before'); write.enqueue('task')")
+        wait_until_booked(bus, "before in attempt 1")
+        postgres.kill()
+        postgres.start()
+        bus.publish("payments", "after")
+        wait_until_booked(bus, "after in attempt 1")
+        with psycopg.connect(postgres.dsn, autocommit=True) as db:
+            eventually_sync(lambda: db.execute("SELECT 1 FROM ledger_entry WHERE text = 'task'").fetchall())
+        worker.terminate()
+        assert worker.wait(60) == 0
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+@pytest.mark.parametrize(
+    ("settings", "options"),
+    [
+        ("settings", "--workers=2"),
+        ("relay_settings", "--json"),
+        ("relay_settings", "--workers=2"),
+        ("settings", "--reload"),
+    ],
+)
+def test_the_worker_relays_with_the_options_of_holdfast_run(bus, manage, settings, options):
+    (port,) = free_ports(1)
+    shell(manage, f"publish('booked', '{settings} {options}')")
+    arguments = ("holdfast_worker", options, f"--health=127.0.0.1:{port}")
+    with manage(*arguments, settings=f"ledger.{settings}") as worker:
+        wait_until_booked(bus, f"{settings} {options}")
+        eventually_sync(lambda: httpx.get(f"http://127.0.0.1:{port}/readyz").status_code == 200)
+        worker.terminate()
+        assert worker.wait(60) == 0
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_a_worker_of_one_queue_runs_no_relay(bus, manage):
+    shell(manage, "publish('booked', 'unsent')")
+    with manage("holdfast_worker", "--backend", "direct", "--queue", "default"):
+        shell(manage, "write.using(backend='direct').enqueue('task')")
+        eventually_sync(lambda: waiting(bus, "direct.default") == 0)
+    assert b"unsent" not in [each.value for each in bus.replay("booked")]
