@@ -25,7 +25,7 @@ EXPECTED = {
 }
 
 #: Run by ``test_servers.py``.
-SERVED = {"celery_tasks.py", "django_app.py", "fastapi_app.py", "gunicorn_app.py", "test_fastapi_app.py"}
+SERVED = {"celery_tasks.py", "fastapi_app.py", "gunicorn_app.py", "test_fastapi_app.py"}
 #: Run by ``test_kafka_bridge.py`` and ``test_cluster_bridge.py``.
 BRIDGES = {"kafka_bridge.py", "cluster_bridge.py"}
 

@@ -15,11 +15,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import psycopg
 import pytest
 
 import holdfast
-from holdfast.chaos import postgres
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 #: Seconds; only a program that hangs takes so long.
@@ -155,38 +153,3 @@ def test_celery(broker: str, environment: dict[str, str], tmp_path: Path) -> Non
         assert sorted(first_of(broker, "shipments", 2)) == [b'{"order":7}', b'{"order":8}']
         assert worker.stop() == 0
         assert "Traceback" not in "".join(worker.said)
-
-
-DJANGO_ORDERS = """
-from contextlib import suppress
-from django_app import bus, migrate, place
-with bus:
-    migrate()
-    with suppress(ValueError):
-        place("ada", 0)
-    place("ada", 5)
-"""
-
-
-@pytest.mark.slow
-def test_django(broker: str, environment: dict[str, str], tmp_path: Path) -> None:
-    pytest.importorskip("django", reason="make installs it")
-    if postgres.find() is None:
-        pytest.skip(f"the Django example: {postgres.MISSING}")
-    with postgres.Postgres() as database:
-        names = {"host": "PGHOST", "port": "PGPORT", "user": "PGUSER", "dbname": "PGDATABASE"}
-        given = psycopg.conninfo.conninfo_to_dict(database.dsn)
-        environment = environment | {names[name]: str(given[name]) for name in names.keys() & given.keys()}
-        with running(
-            [sys.executable, str(EXAMPLES / "django_app.py"), "work"], environment, tmp_path
-        ) as worker:
-            worker.wait_for("waits for topic shop-orders")
-            with running([sys.executable, "-c", DJANGO_ORDERS], environment, tmp_path) as shop:
-                assert shop.process.wait(PATIENCE) == 0
-            assert worker.wait_for(r"billed order (\d+)")[1] == "2"  # Order 1 was rolled back.
-            database.kill()
-            database.start()
-            with holdfast.connect_sync(broker) as bus:
-                bus.publish("shop-orders", 2)
-            assert worker.wait_for(r"in attempt (\d+)|failed")[1] == "1"
-            assert worker.stop() == 0

@@ -20,6 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = (
     "start/quickstart.md",
     "start/first-service.md",
+    pytest.param("start/django.md", marks=pytest.mark.release),
     "operate/upgrading.md",
     "operate/brokers.md",
     "operate/snapshots.md",
