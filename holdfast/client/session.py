@@ -8,6 +8,7 @@ import os
 import threading
 from asyncio import _get_running_loop  # without an exception where there is none
 from collections.abc import Awaitable, Sequence
+from contextlib import suppress
 
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
@@ -109,6 +110,8 @@ class Session:
             raise
         finally:
             if loop_lives:
+                if lost := self.producers.waiting:
+                    logger.warning("records that no broker acknowledged before the client was left: %d", lost)
                 try:
                     await self.abandon()
                 finally:
@@ -120,12 +123,9 @@ class Session:
             raise errors[0]
 
     async def _send_rest(self) -> None:
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(LAST_SECONDS):
                 await self._all([self.keyed.close(), self.producers.close()])
-        except TimeoutError:
-            lost = self.producers.waiting
-            logger.warning("records that no broker acknowledged before the client was left: %d", lost)
 
     async def abandon(self) -> None:
         """Close at once, and drop the unsent records and acks."""

@@ -9,11 +9,12 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise, repeat
 from operator import itemgetter
+from typing import Any
 
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.codec.wire_format import varint
-from holdfast.errors import HoldfastError, SchemaError
+from holdfast.errors import ClosedError, HoldfastError, SchemaError
 from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_parts
 from holdfast.v1 import bus_pb2
 
@@ -26,6 +27,14 @@ _make_ack = partial(tuple.__new__, Ack)
 _PLACE = itemgetter(0)
 
 AckFuture = asyncio.Future[Ack]
+
+
+def fail_future(future: asyncio.Future[Any], error: HoldfastError) -> None:
+    """Give the future of a publish its error."""
+    future.set_exception(error)
+    if isinstance(error, ClosedError):
+        # The closing client logs the number of such records, so asyncio need not log each of them.
+        future.exception()
 
 
 class Delivery:
@@ -73,7 +82,7 @@ class Delivery:
             counts = {"invalid": str(self._failed), "stored": str(stored)}
             self.future.set_exception(SchemaError(text, metadata=self._error.metadata | counts))
         elif self._error is not None:
-            self.future.set_exception(self._error)
+            fail_future(self.future, self._error)
         else:
             self._acks.sort(key=_PLACE)
             self.future.set_result([ack for _, ack in self._acks])
@@ -228,7 +237,7 @@ class PublishBatch:
             if future is not None:
                 told += 1
                 if not future.done():
-                    future.set_exception(error)
+                    fail_future(future, error)
         self.futures = None
         for delivery, _, records, _ in self.shares:
             told += records

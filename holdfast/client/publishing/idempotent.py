@@ -20,7 +20,7 @@ from holdfast.client.model.times import to_seconds
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import exit_guard
-from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture
+from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, fail_future
 from holdfast.client.publishing.expiry import Expiry
 from holdfast.client.publishing.lanes import Lane, Lanes
 from holdfast.client.telemetry.metrics import client_metrics
@@ -428,7 +428,7 @@ class KeyedProducer:
         for item in items:
             self._settled(queue, item)
             if not item.future.done():
-                item.future.set_exception(error)
+                fail_future(item.future, error)
         queue.lane.buffer.freed()
 
     def _settled(self, queue: _Queue, item: _Item) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from contextlib import suppress
 from typing import Any
 
@@ -236,6 +237,26 @@ async def test_closing_sends_what_waits_and_an_abort_does_not() -> None:
         async with asyncio.timeout(PATIENCE):
             await flushing
         assert cluster.values("t") == [[b"0"]]
+
+
+async def test_a_client_that_drops_records_logs_their_number_and_not_each_future(caplog) -> None:
+    async with FakeCluster() as cluster:
+        bus = holdfast.connect(cluster.endpoints)
+        await bus.__aenter__()
+        await bus.create_topic("t")
+        futures = [
+            bus.publish("t", b"1"),
+            bus.publish("t", b"2", idempotency_key="a"),
+            bus.publish("t", b"3", idempotency_key="b"),
+        ]
+        # A second Ctrl-C cancels the closing like this.
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await bus.close()
+        assert all(future.done() for future in futures)
+        del futures
+        gc.collect()
+    assert caplog.messages == ["records that no broker acknowledged before the client was left: 3"]
 
 
 async def test_a_client_closes_though_all_tasks_of_its_program_were_cancelled() -> None:
