@@ -468,6 +468,7 @@ async def test_the_status_warns_a_caller_who_may_not_see_all_readers(bus, caplog
     assert "others may still use old" in caplog.text
 
 
+@pytest.mark.slow
 async def test_status_lists_what_stays_behind_without_holding_a_step_back(bus):
     await bus.allow("root", "manage", "*")
     await bus.allow("shop", "publish", "topic:old")
@@ -499,6 +500,7 @@ async def test_status_names_a_second_route_from_a_set_up_file(bus):
     assert missing.endswith("doubles the records of new: holdfast route delete repartition.old.17")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keeps_route", [False, True])
 async def test_only_a_second_move_finds_copies_in_the_old_topic(bus, test, keeps_route):
     await publish(bus, [] if keeps_route else [1])
