@@ -7,11 +7,12 @@ import threading
 
 import pytest
 
-from holdfast import Record, subscriber
+from holdfast import GroupDefinition, Record, Retry, subscriber
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.solo import PATIENCE, Process
 from holdfast.client.model.delivery import Delivery
 from holdfast.client.model.events import Lost
+from holdfast.client.model.verdict import RELEASE
 from holdfast.errors import DeadlineExceededError
 from holdfast.testing.clock import VirtualClock
 from tests.support.waiting import eventually
@@ -26,13 +27,25 @@ def suspect(offset):
 
 
 class Member(FakeConnection):
-    """Confirms what it was told while ``answers`` is set."""
+    """Confirms outcomes while ``answers`` is set, and delivers again what was released in a pause."""
 
     def __init__(self):
         super().__init__()
         self.answers = asyncio.Event()
         self.answers.set()
         self.times_out = False
+        self.released = []
+
+    def settle(self, record, verdict):
+        if verdict is RELEASE and self.flow[-1:] == ["pause"]:
+            self.released.append(record)
+        else:
+            super().settle(record, verdict)
+
+    def resume(self, limit=None):
+        super().resume(limit)
+        self.deliver(*self.released)
+        self.released.clear()
 
     async def settled(self, timeout=None):
         await self.answers.wait()
@@ -198,3 +211,32 @@ async def test_a_suspect_waits_for_a_call_on_another_event_loop(worker):
     may_end.set()
     await eventually(lambda: worker.began)
     await other
+
+
+@pytest.mark.parametrize("published", ["before", "during"])
+async def test_a_paused_handler_loses_no_attempt_by_max_lease(test, client, monkeypatch, published):
+    process, calls = Process(), []
+    monkeypatch.setattr("holdfast.client.client.Process", lambda: process)
+    test.create_topic("payments", 1)
+
+    limits = {"retry": Retry(attempts=3), "dead_letter": "dead"}
+
+    @test.subscriber("payments", group="g", concurrency=1, **limits)
+    async def pay(record: Record) -> None:
+        calls.append((record.offset, record.attempt))
+        await test.clock.sleep(0.5)
+
+    await test.advance(1)
+    await client.put_group("g", GroupDefinition(topics="payments", max_lease=5, **limits))
+    await test.advance(1)
+    if published == "during":
+        process.hold(is_held=True)
+    for number in range(8):
+        await test.publish("payments", b"%d" % number)
+    await test.advance(0.1)
+    process.hold(is_held=True)
+    await test.advance(60)
+    assert len(calls) == (published == "before")
+    process.hold(is_held=False)
+    await test.advance(60)
+    assert calls == [(offset, 1) for offset in range(8)]

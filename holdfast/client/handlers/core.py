@@ -245,8 +245,8 @@ class RunnerCore:
                     self._queues.hurry()
         self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
         self._fill(now, out)
-        if self._flow_control.tries and not self._queues.waiting:
-            self._steer(out, again=True)  # The record was skipped, so the breaker still needs a trial.
+        # If the breaker's trial record was skipped, another one is needed.
+        self._steer(out, again=self._flow_control.tries and not self._queues.waiting)
         return out
 
     def commits(self, call: Call, seconds: float, now: float) -> bool:
@@ -317,8 +317,11 @@ class RunnerCore:
 
     def hold(self, now: float, *, is_held: bool) -> list[Decision]:
         """Stop beginning calls while a suspect of this process runs alone, or begin them again."""
+        out: list[Decision] = []
         self.is_held = is_held
-        return self.fill(now)
+        self._steer(out)
+        self._fill(now, out)
+        return out
 
     def begin_suspect(self, now: float) -> list[Decision]:
         """Begin the job that ``suspect`` has returned."""
@@ -600,12 +603,14 @@ class RunnerCore:
     # -- the flow of records -----------------------------------------------------------
 
     def _steer(self, out: list[Decision], *, again: bool = False) -> None:
-        """Pause delivery during a stop, an open breaker, or with all slots abandoned; else resume it.
+        """Pause delivery and give the waiting records back while no call can begin; else resume it.
 
         Args:
             again: ask for another trial record if the breaker is half-open.
         """
         shut = self._phase is not _RUNNING or self._abandoned >= self._options.concurrency
+        # Records that waited for another's suspect would reach ``max_lease``, or be lost in its crash.
+        shut |= self.is_held and self._suspect is None
         self._flow_control.steer(out, shut=shut, again=again)
         if self._flow_control.shut and not self._keeps:
             self._release(self._queues.drop(), out)

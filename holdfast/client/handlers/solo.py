@@ -136,7 +136,7 @@ class Solo:
                     patience = PATIENCE if await self._run_alone(patience) else 2 * patience
                 finally:
                     process.hold(is_held=False)
-                if any(it.core.waiting or it.core.at_work for it in process.runners[:] if it is not self):
+                if len(process.runners) > 1:  # Paused runners hold no records, so any of them may have work.
                     await self._until(lambda: False, self._timers.time() - began)
             finally:
                 process.line.remove(self)
