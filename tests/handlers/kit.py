@@ -104,6 +104,9 @@ class FakeConnection:
     def obstacle(self, record: Record) -> Obstacle | None:
         return None if self.may_begin() else Obstacle.UNCONFIRMED
 
+    def holds(self, record: Record) -> bool:
+        return True
+
     def take_one(self) -> Record | None:
         return self.coming.popleft() if self.coming else None
 

@@ -427,6 +427,10 @@ class InFlightRecords:
             return None
         return partition.slot, hold.ticket.lease
 
+    def holds(self, record: Record) -> bool:
+        """Tell whether a delivery of a record still waits for its outcome."""
+        return self.judge(record)[0] in _REPORTED
+
     def consumed(self, record: Record) -> None:
         """Forget a delivery that a transaction has settled, and leave a later delivery alone.
 

@@ -289,6 +289,10 @@ class Membership:
                 self.link.flush_soon()
         return NOTHING
 
+    def holds(self, record: Record) -> bool:
+        """Tell whether a record is still this member's, and has no outcome yet."""
+        return self._core.records.holds(record)
+
     def _after(self, is_due: bool) -> Awaitable[None]:
         """Carry out what a call has led to, and plan a flush if the call has left something to send."""
         if is_due:

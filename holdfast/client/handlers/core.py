@@ -82,6 +82,7 @@ class RunnerCore:
             slots, and live records go first.
         choose: returns the handler of a record if the member has several.
         skips: tells whether a record is acknowledged without a call.
+        holds: tells whether a record still lacks its outcome, which a handler may report itself.
 
     Attributes:
         beside: the core that shares the slots with this one, while there is one.
@@ -98,8 +99,9 @@ class RunnerCore:
         live: RunnerCore | None = None,
         choose: Callable[[Record], AnyHandler] | None = None,
         skips: Callable[[Record], bool] | None = None,
+        holds: Callable[[Record], bool] = lambda _: True,
     ) -> None:
-        self._choose, self._skips = choose, skips
+        self._choose, self._skips, self._holds = choose, skips, holds
         self._options = options
         self._live = self.beside = live
         #: The next batch could begin, but waits to be filled.
@@ -510,10 +512,10 @@ class RunnerCore:
             self._conclude(call, verdict, now, out, apart, is_refused=is_refused)
 
     def _put_back(self, call: Call, out: list[Decision], *, in_halves: bool) -> None:
-        """Queue the remaining records of a call again. No attempt is charged."""
+        """Queue the unsettled records of a call again. No attempt is charged."""
         self._working -= len(call.batch)
         self._release([job for job in call.batch if job.state is JobState.LEAVING], out)
-        back = [job for job in call.batch if job.state is OPEN]
+        back = [job for job in call.batch if job.state is OPEN and self._holds(job.record)]
         for job in back if in_halves else ():
             job.most = (len(back) + 1) // 2
         self._queues.put_back(call.batch, back)

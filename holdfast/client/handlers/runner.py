@@ -129,6 +129,7 @@ class Runner:
             live=None if live is None else live._core,
             choose=handler.choose,
             skips=unknown.skips if handler.options.on_unknown_type == "skip" else None,
+            holds=member.holds,
         )
         self._threads: Threads = (
             live._threads
