@@ -250,6 +250,10 @@ class InFlightRecords:
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
                     self._tell(Lost(*partition.place, offset))
+                # A claim is also denied if its ack is stored. A plain subscriber's ack counts later.
+                is_void = comes_again if offset in granted else self._claims_work and not hold.was_sent
+                if is_void and hold.state is State.DECIDED and hold.verdict is ACK:
+                    self._tell(Refused(partition.place, offset, offset, Standing.OVER))
                 if offset in granted and (comes_again or hold.state is State.DROPPED):
                     dropped.append((hold.ticket, offset))
                 elif offset in granted and hold.verdict is not ACK:
@@ -276,9 +280,9 @@ class InFlightRecords:
                     self.open -= 1
                 hold.ticket.lease = 0
         self.slots.clear()
-        for place, _, ticket, offsets, verdict in self.settles.withdraw():
+        for (place, _, ticket, offsets, verdict), was_sent in self.settles.withdraw():
             records = self.partitions.setdefault(place, Partition(place)).records
-            decided, ticket.lease = Hold(State.DECIDED, ticket, ticket.number, verdict), 0
+            decided, ticket.lease = Hold(State.DECIDED, ticket, ticket.number, verdict, was_sent), 0
             for offset in offsets:
                 if records.get(offset, decided).ticket.number <= ticket.number:
                     records[offset] = decided
@@ -476,6 +480,7 @@ class InFlightRecords:
         for slot, ticket in list(self.settles.acks):
             if not ticket.lease and self.slots[slot].predates_seek(ticket):
                 for offset in self.settles.acks.pop((slot, ticket)).offsets:
+                    self._tell(Refused(self.slots[slot].place, offset, offset, _BEFORE_SEEK))
                     if offset not in self.slots[slot].records:  # Lease 0 would release its new delivery too.
                         self.settles.nack(self.slots[slot], ticket, offset, RELEASE)
         return self.settles.collect(even_empty=even_empty)

@@ -22,6 +22,7 @@ from holdfast.errors import (
     InternalError,
     LeaseExpiredError,
 )
+from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain
 from holdfast.v1 import bus_pb2
 
@@ -138,10 +139,13 @@ class Link(ABC):
                 "position"
             )
             return self.dropped
-        error = LeaseExpiredError(
-            f"the record at {refused.place[0]}[{refused.place[1]}]@{refused.first} was delivered again, so a "
-            "call for its earlier delivery does not count; settle the record that came last"
+        why = (
+            "was delivered again, so a call for its earlier delivery does not count; settle the record that "
+            "came last"
+            if refused.standing is Standing.SUPERSEDED
+            else "lost its lease during a reconnection, so its ack does not count and it may come again"
         )
+        error = LeaseExpiredError(f"the record at {format_place(*refused.place, refused.first)} {why}")
         if self._warnings.allows(self.loop.time()):
             logger.warning("group %s: %s", self.core.hello.group, error)
         return error

@@ -7,6 +7,7 @@
                             BEGUN -> UNCLAIMED, in a plain subscriber
     a granted claim:        CLAIMED -> BEGUN; DECIDED -> its outcome; DROPPED -> a release
                             after a seek in an ordered partition, CLAIMED or an ack -> a release
+                            an ack that becomes a release is reported as refused
     an ack without a lease: LATE -> an ack, when the record is delivered again
 """
 
@@ -83,6 +84,8 @@ class Hold:
     since: int
     #: The outcome of a record that is DECIDED.
     verdict: Verdict = ACK
+    #: That outcome was sent over an earlier connection, so it may be stored already.
+    was_sent: bool = False
 
 
 @dataclass(slots=True, eq=False)

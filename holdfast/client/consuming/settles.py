@@ -91,9 +91,10 @@ class Settles:
         self._releases = [each for each in self._releases if each.slot in slots]
         self._extensions = [each for each in self._extensions if each.of.slot in slots]
 
-    def withdraw(self) -> list[Report]:
-        """Take all outcomes back from a lost connection, the oldest first."""
-        reports = [*chain.from_iterable(self.unanswered.values()), *self.unsent()]
+    def withdraw(self) -> list[tuple[Report, bool]]:
+        """Take all outcomes back from a lost connection, the oldest first, and tell which ones were sent."""
+        reports = [(each, True) for sent in self.unanswered.values() for each in sent]
+        reports += [(each, False) for each in self.unsent()]
         self.unanswered.clear()
         self.keep_only(set())
         return reports

@@ -147,3 +147,33 @@ async def test_a_late_nack_in_a_blocking_client_makes_no_dead_letter_and_strands
 
     async with embedded_broker() as address:
         await asyncio.to_thread(program, address)
+
+
+@pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_NONE])
+@pytest.mark.parametrize(
+    ("is_sent", "is_granted", "fence", "is_reported"),
+    [
+        pytest.param(False, True, 0, False, id="the ack counts"),
+        pytest.param(False, True, 1, True, id="the ack becomes a release"),
+        pytest.param(False, False, 0, True, id="the lease has ended"),
+        pytest.param(True, False, 0, False, id="the ack may be stored"),
+    ],
+)
+async def test_an_ack_that_a_reconnection_voids_is_reported(
+    ordering, is_sent, is_granted, fence, is_reported, caplog
+):
+    events = []
+    member = Member(events.append)
+    member.connect(0, ordering=ordering)
+    (record,) = delivered(member, 0)
+    record.ack()
+    if is_sent:
+        member.say()
+    member.cut()
+    claims = member.greet().holding
+    member.hear(welcome={"definition": {"ordering": ordering}, "kept": claims if is_granted else []})
+    member.hear(assignment={"partitions": [{"topic": "orders", "slot": 1, "fence": fence}]})
+    member.requests()
+    refused = [(each.first_offset, each.error.reason) for each in events if isinstance(each, AckRefused)]
+    assert refused == [(0, "LEASE_EXPIRED")] * is_reported
+    assert ("orders[0]@0 lost its lease" in caplog.text) == is_reported

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.client.consuming.in_flight import InFlightRecords
+from holdfast.client.consuming.in_flight import InFlightRecords, Refused
 from holdfast.client.consuming.record_states import State
 from holdfast.client.consuming.settles import MAX_ITEMS
 from holdfast.client.model.types import Record
@@ -26,8 +26,14 @@ class Handed(InFlightRecords):
     """Names records by their offsets, and deliveries by their leases."""
 
     def __init__(self, in_order):
-        self.lost, self.begun = [], {}
-        super().__init__(lambda it: self.lost.append((it.topic, it.partition, it.offset)), in_order=in_order)
+        self.lost, self.refused, self.begun = [], [], {}
+        super().__init__(self.note, in_order=in_order)
+
+    def note(self, news):
+        if isinstance(news, Refused):
+            self.refused.append(news.first)
+        else:
+            self.lost.append((news.topic, news.partition, news.offset))
 
     def hand(self, slot, lease, offsets):
         waiting, self.begun[slot, lease] = self.number(lease)
@@ -440,7 +446,7 @@ def test_acks_of_claims_from_before_a_seek_neither_settle_nor_release_a_new_deli
     handed.hand(8, 2, [0])
     (settle,) = handed.collect()
     assert (acks(settle), [(n.offset, KINDS[n.kind]) for n in settle.nacks]) == ({}, [(1, RELEASE)])
-    assert handed.states() == {0: State.WAITING}
+    assert (handed.states(), handed.refused) == ({0: State.WAITING}, [0, 1])
 
 
 @pytest.mark.parametrize("is_acked", [True, False])
