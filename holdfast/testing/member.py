@@ -92,10 +92,14 @@ class LocalLink(Link):
 
     flush_now = flush_soon
 
-    async def leave(self, *, in_turn: bool) -> None:
-        """Take turns until nothing is left to say, and leave the group."""
+    async def drain(self) -> None:
+        """Take turns until nothing is left to say."""
         while self.turn() | self._broker.turn():
             pass
+
+    async def leave(self, *, in_turn: bool) -> None:
+        """Send what is left, and leave the group."""
+        await self.drain()
         if self._stream_here is not None:
             self._broker.live.say_goodbye(self._stream_here)
         self._hang_up(orderly=True)

@@ -61,7 +61,7 @@ class FakeConnection:
         self.extended: list[tuple[int, float]] = []
         self.asked: list[int] = []
         self.closed = self.by_transaction = False
-        self.link = SimpleNamespace()
+        self.link = SimpleNamespace(drain=turns)
         self.committed: dict[tuple[str, int], int] = {}
         self.definition: bus_pb2.GroupDefinition | None = None
         self.broker_selects_copies = False

@@ -197,6 +197,7 @@ class GroupStream(Link):
                 began, give_up, has_joined = self.loop.time(), None, True
                 self.core.leases.pulse(is_last=True)
             self.core.disconnected()
+            self.carry_out()
             try:
                 if not error.retriable and await self.recover(error):
                     continue

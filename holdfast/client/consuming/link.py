@@ -28,6 +28,8 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
 
+_SILENCE_SECONDS = 0.05
+
 #: Removes the cause of a refused join, and returns the definition to join with next, or else None. The
 #: second value says that this join must not create the group.
 OnRefusal: TypeAlias = Callable[
@@ -180,16 +182,38 @@ class Link(ABC):
         try:
             with self.core.awaiting():
                 async with asyncio.timeout(timeout):
-                    while self.core.records.unconfirmed:
-                        if self.failure is not None:
-                            raise self.failure
-                        if self.closed:
-                            raise ClosedError("the membership has been closed")
-                        self._progress.clear()
-                        await self._progress.wait()
+                    await self._until(lambda: not self.core.records.unconfirmed)
         except TimeoutError:
             raise DeadlineExceededError("acks and nacks did not become durable in time") from None
         self.carry_out()
+
+    async def drain(self) -> None:
+        """Wait until the at-most-once records that were requested before a pause have arrived.
+
+        The leader sends such records only once they are settled durably. If the connection breaks, they are
+        lost, and the wait ends.
+
+        Raises:
+            HoldfastError: the member has failed, or is closed.
+        """
+        core = self.core
+        await self._until(lambda: core.is_assigned or not core.credits.granted)
+        # The first request may overtake the pause. The second is answered once the last records are settled.
+        # A broker may send confirmations ahead of deliveries, so the third follows a silence.
+        for silence in (0.0, 0.0, _SILENCE_SECONDS):
+            await asyncio.sleep(silence)
+            core.follow_writes()
+            self.carry_out()
+            await self._until(lambda: not (core.is_assigned and core.records.unconfirmed))
+
+    async def _until(self, is_met: Callable[[], bool]) -> None:
+        while not is_met():
+            if self.failure is not None:
+                raise self.failure
+            if self.closed:
+                raise ClosedError("the membership has been closed")
+            self._progress.clear()
+            await self._progress.wait()
 
     @property
     def may_recover(self) -> bool:

@@ -277,6 +277,11 @@ class MemberCore:
         finally:
             self._awaiting -= 1
 
+    def follow_writes(self) -> None:
+        """Ask for a confirmation that follows the leader's pending writes for this member's partitions."""
+        self.records.settles.ack_nothing(self.records.slots if self.is_assigned else ())
+        self.decisions.append(Signal.FLUSH_NOW)
+
     def let_go(self, topic: str, partition: int) -> None:
         """Allow the handover of a partition that is being revoked."""
         if (found := self._records.partitions.get((topic, partition))) is not None and found.slot:
@@ -291,8 +296,8 @@ class MemberCore:
         if records.settled_before and records.open:
             text = (
                 f"{records.open} records of group {self.hello.group} are lost: at_most_once settled them "
-                "before they came, and they were not taken before the end; a smaller max_in_flight loses "
-                "fewer"
+                "before they came, and they were not taken before the end; a smaller prefetch or "
+                "max_in_flight loses fewer"
             )
             self.decisions.append(Warn(text, repeats=False))
             records.open = 0
@@ -424,7 +429,11 @@ class MemberCore:
     def disconnected(self) -> None:
         """Note that the connection has ended."""
         self._going, self._kept, self.view.session = [], [], ""
-        if not self.records.settled_before:
+        self.credits.reset()
+        self.decisions.append(Signal.PROGRESS)
+        if self.records.settled_before:
+            self.records.settles.withdraw()
+        else:
             self.clear_queue()
 
     def restored(self) -> None:

@@ -48,6 +48,8 @@ class Settles:
         self._nacks: list[Report] = []
         self._releases: list[Report] = []
         self._extensions: list[bus_pb2.Extension] = []
+        #: The slots that get an ack of no record, which brokers answer once their earlier writes are durable.
+        self._empty_acks: list[int] = []
         #: The outcomes that were sent, by the number of their Settle.
         self.unanswered: dict[int, list[Report]] = {}
         self._number = 0
@@ -55,7 +57,7 @@ class Settles:
     @property
     def urgent(self) -> bool:
         """Tell whether anything other than acks waits to be sent."""
-        return bool(self._nacks or self._releases or self._extensions)
+        return bool(self._nacks or self._releases or self._extensions or self._empty_acks)
 
     @property
     def due(self) -> bool:
@@ -72,6 +74,10 @@ class Settles:
         if (report := self.acks.get(key)) is None:
             report = self.acks[key] = Report(partition.place, partition.slot, ticket, [])
         report.offsets.extend(offsets)
+
+    def ack_nothing(self, slots: Iterable[int]) -> None:
+        """Queue an ack of no record for each slot."""
+        self._empty_acks += slots
 
     def nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Verdict) -> Report:
         """Queue a nack, and return its report."""
@@ -90,6 +96,7 @@ class Settles:
         self._nacks = [each for each in self._nacks if each.slot in slots]
         self._releases = [each for each in self._releases if each.slot in slots]
         self._extensions = [each for each in self._extensions if each.of.slot in slots]
+        self._empty_acks = [slot for slot in self._empty_acks if slot in slots]
 
     def withdraw(self) -> list[tuple[Report, bool]]:
         """Take all outcomes back from a lost connection, the oldest first, and tell which ones were sent."""
@@ -118,7 +125,10 @@ class Settles:
         if extensions:
             settle.extensions.extend(extensions)
         nacks, self._nacks = self._nacks[:MAX_NACKS], self._nacks[MAX_NACKS:]
-        if reports or nacks or extensions or even_empty:
+        empty, self._empty_acks = self._empty_acks[:MAX_NACKS], self._empty_acks[MAX_NACKS:]
+        for slot in empty:
+            settle.acks.add(slot=slot)
+        if reports or nacks or extensions or empty or even_empty:
             found.append(self._numbered(settle, reports, nacks))
         # Releases get their own Settle, which needs no write and is answered at once. With acks in the same
         # Settle, the released records could be redelivered before the answer arrives.

@@ -127,6 +127,8 @@ class RunnerCore:
         self._phase = _RUNNING
         #: The monotonic time at which a stopping runner cancels its running calls.
         self.stop_at = 0.0
+        #: A stop waits for requested records that are still on their way, until ``drained``.
+        self.is_draining = False
         #: The batch size, or None if the handler takes single records.
         self._batch = options.batch
         self._queues = JobQueues(options.ordering)
@@ -301,6 +303,7 @@ class RunnerCore:
         if self._flow_control.tick(now, out):
             self._steer(out)
         if self._phase is _STOPPING and now >= self.stop_at:
+            self.is_draining = False
             self._release(self._queues.drop(), out)
             for call in [call for call in self.calls if not call.given_up]:
                 self._cancel(call, CallState.STOPPED, now, out)
@@ -390,18 +393,26 @@ class RunnerCore:
         """Note that a partition's ``on_revoked`` has ended; return whether the partition may move."""
         return self._ownership is None or self._ownership.parted(partition)
 
-    def stop(self, now: float, grace: float) -> list[Decision]:
+    def stop(self, now: float, grace: float, *, drains: bool = False) -> list[Decision]:
         """Stop beginning calls, and cancel those that still run after ``grace`` seconds.
 
         May be called again, to shorten the grace.
+
+        Args:
+            drains: wait for ``drained`` too, but not beyond the grace.
         """
         out: list[Decision] = []
         if self._phase is _RUNNING:
             self._phase = _STOPPING
-            self.stop_at = now + grace
+            self.stop_at, self.is_draining = now + grace, drains
             self._steer(out)
         self.stop_at = min(self.stop_at, now + grace)
         return [*out, *self.tick(now)]
+
+    def drained(self, now: float) -> list[Decision]:
+        """Note that no more records will arrive during a stop."""
+        self.is_draining = False
+        return self._go_on(now, [])
 
     def abort(self, now: float) -> list[Decision]:
         """Cancel the running calls, give their records back without waiting, and leave the group."""
@@ -417,7 +428,7 @@ class RunnerCore:
         self._fill(now, out)
         if self._ownership is not None:
             self._part(self._ownership, now, out)
-        if self._phase is _STOPPING and not (self._queues.waiting or self._working):
+        if self._phase is _STOPPING and not (self._queues.waiting or self._working or self.is_draining):
             self._phase = _Phase.LEFT
             out.append(Leave())
         return out

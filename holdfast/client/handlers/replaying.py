@@ -29,8 +29,6 @@ class ReplayRunner(Protocol):
 
     def abort(self) -> None: ...
 
-    def take_settled(self) -> None: ...
-
 
 class Replaying:
     """Joins the replay that the group offers, one at a time, and leaves it when the offer ends.
@@ -91,7 +89,6 @@ class Replaying:
 
     def _leave(self) -> None:
         if self._running is not None:
-            self._running[1].take_settled()
             self._running[1].stop(LEAVE_GRACE)
 
     def _forget(self, offer: ReplayOffered) -> None:

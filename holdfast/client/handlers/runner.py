@@ -7,6 +7,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -250,7 +251,17 @@ class Runner:
         """Stop beginning calls, and cancel those still running after ``grace`` seconds. ``run`` returns."""
         if self.replays is not None:
             self.replays.stop(grace)
-        self._do(self._core.stop(self._timers.time(), grace))
+        was_draining = self._core.is_draining
+        self._do(self._core.stop(self._timers.time(), grace, drains=self.handler.options.settled_before))
+        if self._core.is_draining and not was_draining:
+            self.in_background(self._drain())
+
+    async def _drain(self) -> None:
+        """Take the at-most-once records that were on their way at a stop, which no other member will get."""
+        with suppress(HoldfastError):  # ``_read`` or ``_leave`` reports the member's failure.
+            await self._member.link.drain()
+        self._take_settled()
+        self._do(self._core.drained(self._timers.time()))
 
     def abort(self) -> None:
         """Cancel the running calls, give their records back and leave at once. ``run`` returns."""
@@ -293,7 +304,7 @@ class Runner:
             case Assigned():
                 self._do(self._core.assigned(event.fences))
             case Revoking():
-                self.take_settled()
+                self._take_settled()
                 for place in event.partitions:
                     self._do(self._core.revoke(*place, self._timers.time(), event.within))
             case Welcomed() | Disconnected():
@@ -305,7 +316,7 @@ class Runner:
             case ReplayOffered(name="") if self._live is not None and self._live.replays is not None:
                 self._live.replays.finished()
 
-    def take_settled(self) -> None:
+    def _take_settled(self) -> None:
         """Queue the at-most-once records that have arrived, because no other member will get them."""
         if self.handler.options.settled_before:
             self._deliver(list(iter(self._member.take_one, None)))
