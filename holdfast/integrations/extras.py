@@ -16,6 +16,21 @@ def needs_extra(extra: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        raise MissingExtraError(
-            f"{error}; in Holdfast's source folder, run: pip install '.[{extra}]'", name=error.name
-        ) from error
+        raise MissingExtraError(f"{error}; {extra_advice(extra)}", name=error.name) from error
+
+
+def extra_advice(extra: str) -> str:
+    """Say how to install an extra, wherever Holdfast came from.
+
+    The command names the extra's packages and never Holdfast, because that name on PyPI is another project's.
+    """
+    from importlib.metadata import distributions  # noqa: PLC0415  (The import would slow every command.)
+
+    advice = f"add Holdfast's extra `{extra}`"
+    for installed in distributions(name="holdfast"):
+        parts = (requirement.partition(";") for requirement in installed.requires or ())
+        if packages := " ".join(f'"{name.strip()}"' for name, _, marker in parts if f'"{extra}"' in marker):
+            # An environment that uv made has no pip.
+            by_uv = (installed.read_text("INSTALLER") or "").strip() == "uv"
+            return f"{advice}, or run: {'uv add' if by_uv else 'pip install'} {packages}"
+    return advice

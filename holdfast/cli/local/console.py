@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from holdfast.cli.local.background import Background, stop
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError, UnavailableError
+from holdfast.integrations.extras import extra_advice
 
 if TYPE_CHECKING:
     from holdfast.cli.local.brokers import LocalBrokers, Started
@@ -23,9 +24,7 @@ def check_installed() -> None:
         FailedPreconditionError: one is missing.
     """
     if not all(find_spec(name) for name in ("fastapi", "uvicorn", "jinja2")):
-        raise FailedPreconditionError(
-            "the console needs more packages; in Holdfast's source folder, run: pip install '.[console]'"
-        )
+        raise FailedPreconditionError(f"the console needs more packages; {extra_advice('console')}")
 
 
 def start_console(brokers: LocalBrokers, started: Started, timeout: float) -> str:

@@ -303,7 +303,7 @@ def test_a_wrong_setting_is_named_without_its_secret(endpoint, url, options, pro
 def test_a_missing_extra_is_named(name):
     code = f"import sys; sys.modules['{name}'] = None; import holdfast.integrations.{name}"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert f"pip install '.[{name}]'" in done.stderr
+    assert f'extra `{name}`, or run: pip install "{name}' in done.stderr
 
 
 @pytest.mark.slow
