@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 import time
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -46,3 +48,14 @@ def test_an_embedded_broker_names_the_clock(freeze):
     freeze()
     with pytest.raises(FailedPreconditionError, match="the clock is frozen"), embedded_sync():
         pass
+
+
+@pytest.mark.slow
+def test_a_synchronous_wait_times_out_if_only_the_tests_thread_sees_the_frozen_clock(monkeypatch):
+    real, tester = time.monotonic, threading.current_thread()
+    with TestBus() as test, monkeypatch.context() as patch:
+        test.create_topic("invoices")
+        # freezegun does this, because it ignores calls from within the module `threading`.
+        patch.setattr(time, "monotonic", lambda: 1e9 if threading.current_thread() is tester else real())
+        with closing(test.replay("invoices", follow=True)) as records, pytest.raises(TimeoutError):
+            records.next(timeout=0.01)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
-import time
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from typing import Any, TypeVar
 
@@ -17,13 +15,21 @@ TIMED_OUT: Any = object()
 
 
 class TimeLimit:
-    """Holds the monotonic time at which the current wait of an iterator ends."""
+    """Limits the waits of an iterator for one item, by the event loop's clock, which no test freezes."""
 
-    until = math.inf
+    def __init__(self) -> None:
+        self.set(None)
+
+    def set(self, seconds: float | None) -> None:
+        """Give the following waits so many seconds together, or no limit."""
+        self._seconds = seconds
+        self._until: float | None = None
 
     async def wait(self, work: Awaitable[Any]) -> Any:
         """Return the result of the work, or cancel the work at the limit and return ``TIMED_OUT``."""
-        limit = asyncio.timeout(None if self.until == math.inf else self.until - time.monotonic())
+        if self._until is None and self._seconds is not None:
+            self._until = asyncio.get_running_loop().time() + self._seconds
+        limit = asyncio.timeout_at(self._until)
         try:
             async with limit:
                 return await work
@@ -50,11 +56,11 @@ class TimedIterator(Iterator[_T_co]):
             TimeoutError: no item came in time. The iterator continues, and has lost nothing.
             StopIteration: there are no more items.
         """
-        self._limit.until = time.monotonic() + to_wait(timeout, "timeout")
+        self._limit.set(to_wait(timeout, "timeout"))
         try:
             item = next(self._items)
         finally:
-            self._limit.until = math.inf
+            self._limit.set(None)
         if item is TIMED_OUT:
             raise TimeoutError("no item came within the timeout; the iterator can be used again")
         return item
