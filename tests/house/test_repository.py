@@ -88,8 +88,9 @@ def test_make_help_lists_every_target() -> None:
 
 
 def test_nothing_advises_to_install_the_name_holdfast_from_pypi() -> None:
-    """On PyPI that name belongs to an unrelated package."""
-    advice = re.compile(r"holdfast\[[a-z{]|(pipx? install|uv add)( -\S+)* ['\"]?holdfast\b")
+    """On PyPI that name belongs to an unrelated package. With a git URL, installers do not look it up."""
+    name = r"holdfast(?!(\[[a-z,-]+\])? @ git\+)"
+    advice = re.compile(rf"{name}\[[a-z{{]|(pipx? install|uv add)( -\S+)* ['\"]?{name}\b")
     folders = ("docs", "examples", "benchmarks", "scripts", "holdfast", "rpc", "cluster", "storage", "chaos")
     texts = [*ROOT.glob("*.md"), ROOT / "Dockerfile", ROOT / "Makefile"]
     for folder in folders:
