@@ -33,7 +33,7 @@ SUBJECTS = (
     Subject(
         "handlers",
         "Handlers",
-        "handlers handler_errors payloads retry",
+        "handlers handler_errors payloads retry verdict",
         "subscriber Client.subscriber Client.include Client.run Client.ready Client.stop Record "
         "Client.worker_status WorkerStatus WorkerState",
     ),
