@@ -68,7 +68,7 @@ def test_effects_happen_once_after_a_failure_and_after_a_seek(django_bus, mode):
     publish("payments", "fails once")
     django_bus.advance(5)
     bus.seek_group("book", None, "earliest")
-    django_bus.settle()
+    django_bus.advance(5)
     assert django_bus.attempts("book") == [1, 2, 1]
     assert entries() == ["fails once"]
     assert values(django_bus, "booked") == ["fails once in attempt 2"]
