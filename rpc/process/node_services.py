@@ -50,6 +50,7 @@ from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.services.groups.dead_letters import DeadLetterService
 from holdfast.rpc.services.groups.diagnosis import GroupDiagnosisService
 from holdfast.rpc.services.groups.find_record import FindRecordService
+from holdfast.rpc.services.groups.job import StartingGroups
 from holdfast.rpc.services.groups.lag import GroupLagService
 from holdfast.rpc.services.groups.replays import NamedReplayService
 from holdfast.rpc.services.groups.resolve_record import ResolveRecordService
@@ -97,6 +98,7 @@ SERVICES: tuple[type[Service], ...] = (
 )
 
 JOBS: tuple[type[Job], ...] = (
+    StartingGroups,
     Retention,
     Timers,
     Routing,

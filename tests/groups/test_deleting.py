@@ -10,7 +10,8 @@ from holdfast.errors import FailedPreconditionError
 from tests.support.sim_stage import OPTIONS, Stage
 
 
-def test_a_member_that_died_with_the_cluster_counts_for_as_long_as_the_refusal_says():
+@pytest.mark.parametrize("asks_early", [True, False])
+def test_a_member_that_died_with_the_cluster_counts_for_as_long_as_the_refusal_says(asks_early):
     stage = Stage(level=LATEST)
     worker, operator = stage.program("worker"), stage.program("operator")
 
@@ -26,9 +27,11 @@ def test_a_member_that_died_with_the_cluster_counts_for_as_long_as_the_refusal_s
 
     async def delete():
         async with operator.client(OPTIONS) as bus:
-            with pytest.raises(FailedPreconditionError, match=r"has members.*1\.5 s by default.*try again"):
-                await bus.delete_group("g")
+            if asks_early:
+                with pytest.raises(FailedPreconditionError, match=r"members.*1\.5 s by default.*try again"):
+                    await bus.delete_group("g")
             await asyncio.sleep(1.6)
+            assert not (await bus.group("g")).members
             await bus.delete_group("g")
 
     try:

@@ -158,9 +158,6 @@ class GroupsService(Service):
             FailedPreconditionError: it has members.
         """
         check_name(request.name, what="group", field="name")
-        if self._node.leader.leads:
-            # Only a leader's host removes members that are gone, and no consumer may have started it yet.
-            self._node.groups.host()
         op = log_pb2.Op(delete_group=log_pb2.DeleteGroupOp(group=request.name))
         left = self._node.countdown(timeout)
         result, _ = await self._node.submit(op, left(), event)
