@@ -21,6 +21,8 @@ _RESTART = struct.Struct(">Qq")
 _DISCARDED = struct.Struct(">qq")
 #: From feature level 7 on, this may follow the discarded range.
 _LOST = struct.Struct(">q")
+#: From feature level 8 on, up to this many ranges of lost records may follow that offset.
+MAX_LOST_RANGES = 256
 
 
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
@@ -41,6 +43,8 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     discarded_end: int = 0
     #: Since the last seek, members have died or fallen silent only with records below this offset.
     lost_below: int = 0
+    #: Which records those are: the first offset and the end of each range. Empty means all of them.
+    lost: tuple[int, ...] = ()
 
 
 EMPTY = FlowRow()
@@ -60,7 +64,7 @@ def write(w: Writer, group: str, topic_id: int, partition: int, row: FlowRow) ->
         return
     owner = row.owner.encode()
     head = _ROW.pack(row.fence, row.settled_above, row.retrying, row.settled_at_us, len(owner))
-    lost = _LOST.pack(row.lost_below) if row.lost_below else b""
+    lost = b"".join(map(_LOST.pack, (row.lost_below, *row.lost))) if row.lost_below else b""
     discarded = _DISCARDED.pack(row.discarded_first, row.discarded_end) if row.discarded_end or lost else b""
     restart = _RESTART.pack(row.restart_index, row.restart_offset) if row.restart_index or discarded else b""
     w.put(Table.FLOWS, key, head + owner + restart + discarded + lost)
@@ -83,10 +87,13 @@ def _decode(value: bytes) -> FlowRow:
     end = _ROW.size + length
     restart_end = end + _RESTART.size
     discarded_end = restart_end + _DISCARDED.size
-    if len(value) not in (end, restart_end, discarded_end, discarded_end + _LOST.size):
+    ranges, rest = divmod(len(value) - discarded_end - _LOST.size, 2 * _LOST.size)
+    if len(value) not in (end, restart_end, discarded_end) and (ranges < 0 or rest):
         raise StorageError("a row of a group's partition has the wrong length")
-    restart = _RESTART.unpack_from(value, end) if len(value) > end else (0, 0)
-    discarded = _DISCARDED.unpack_from(value, restart_end) if len(value) > restart_end else (0, 0)
-    lost = _LOST.unpack_from(value, discarded_end) if len(value) > discarded_end else (0,)
+    restart: tuple[int, int] = _RESTART.unpack_from(value, end) if len(value) > end else (0, 0)
+    discarded: tuple[int, int] = (
+        _DISCARDED.unpack_from(value, restart_end) if len(value) > restart_end else (0, 0)
+    )
+    lost = struct.unpack_from(f">{2 * ranges + 1}q", value, discarded_end) if ranges >= 0 else (0,)
     owner = value[_ROW.size : end].decode()
-    return FlowRow(fence, above, retrying, settled_at, owner, *restart, *discarded, *lost)
+    return FlowRow(fence, above, retrying, settled_at, owner, *restart, *discarded, lost[0], lost[1:])

@@ -17,6 +17,8 @@ _ROW = struct.Struct(">HHBqqQB")
 _ERROR = struct.Struct(">qB")
 #: From feature level 5 on, the errors may be followed by this length and a traceback.
 _TRACEBACK = struct.Struct(">H")
+#: From feature level 8 on, this may follow the traceback.
+_WIDTH = struct.Struct(">H")
 
 #: A row keeps only a record's last errors, truncated, because larger rows would take whole pages.
 MAX_ERRORS = 5
@@ -33,7 +35,7 @@ class State(IntEnum):
     WAITING = 1  # The record waits for its next attempt until its due time.
     PARKED = 2  # The record is parked until its due time.
     PARKED_FOR_GOOD = 3  # The record is parked until somebody restores it.
-    SUSPECT = 4  # A member died while handling the record, so the record is delivered alone.
+    SUSPECT = 4  # Members died with the record, so it is delivered with few other suspects, or alone.
 
 
 class RetryRow(msgspec.Struct, frozen=True):
@@ -47,6 +49,7 @@ class RetryRow(msgspec.Struct, frozen=True):
     lane: int = 0  # hash of the record's key
     errors: tuple[tuple[int, str], ...] = ()  # (stamped time, text), oldest first
     traceback: str = ""  # The traceback of the last error.
+    width: int = 0  # A member may hold a suspect among this many. With 0, it runs alone in its process.
 
 
 def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:
@@ -75,8 +78,10 @@ def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
     parts = [head]
     for at, text in errors:
         parts += (_ERROR.pack(at, len(text)), text)
-    if text := cut(row.traceback, MAX_TRACEBACK_BYTES).encode():
+    if (text := cut(row.traceback, MAX_TRACEBACK_BYTES).encode()) or row.width:
         parts += (_TRACEBACK.pack(len(text)), text)
+    if row.width:
+        parts.append(_WIDTH.pack(row.width))
     w.put(Table.RETRIES, flow + _OFFSET.pack(offset), b"".join(parts))
 
 
@@ -134,9 +139,13 @@ def _decode(value: bytes) -> RetryRow:
         time_us, length = _ERROR.unpack_from(value, at)
         at += _ERROR.size + length
         errors.append((time_us, value[at - length : at].decode()))
-    traceback = value[at + _TRACEBACK.size :]
-    if traceback:
-        at += _TRACEBACK.size + _TRACEBACK.unpack_from(value, at)[0]
+    traceback, width = "", 0
+    if len(value) > at + _TRACEBACK.size:
+        (length,) = _TRACEBACK.unpack_from(value, at)
+        at += _TRACEBACK.size + length
+        traceback = value[at - length : at].decode()
+        if len(value) == at + _WIDTH.size:
+            (width,), at = _WIDTH.unpack_from(value, at), len(value)
     if at != len(value):
         raise StorageError("a row of a waiting record has the wrong length")
-    return RetryRow(attempts, losses, State(state), due, first, lane, tuple(errors), traceback.decode())
+    return RetryRow(attempts, losses, State(state), due, first, lane, tuple(errors), traceback, width)

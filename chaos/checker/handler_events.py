@@ -65,12 +65,13 @@ class Hooked(msgspec.Struct, tag=True, gc=False):
 
 
 class Killed(msgspec.Struct, tag=True, gc=False):
-    """A record killed the program that was handling it."""
+    """A record killed the program that was handling it, in which ``at_once`` records could run together."""
 
     client: str
     group: str
     spot: Spot
     at: float
+    at_once: int = 1
 
 
 HandlerEvent = Called | Hooked | Killed

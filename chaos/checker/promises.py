@@ -23,7 +23,7 @@ DELIVERY: dict[str, str] = {
     "attempts-regress": "The number of an attempt rises by one with each failure, and never falls.",
     "attempts-over": "No record is tried more often than allowed, nor charged for what others did.",
     "blame-unproven": "A death or a silence costs an attempt only of a record that its member held alone.",
-    "killer-unstopped": "A record that kills its members costs at most its attempts and two more crashes.",
+    "killer-unstopped": "A record that kills its members costs its attempts and the crashes of one search.",
     "dead-and-alive": "A record is in its group or a dead letter, never both, never neither.",
     "fenced-effect": "A transaction takes effect completely or not at all, as its response said.",
     "consumed-twice": "No record of a group is used up by two transactions, or by one and an ack.",

@@ -20,7 +20,7 @@ from holdfast.chaos.checker.delivery_events import (
 )
 from holdfast.chaos.members import rules
 from holdfast.chaos.members.evidence import SLACK, Evidence, Letter, Look, NodeLag, client_life
-from holdfast.cluster.delivery.group.blame import RUNS_ALONE
+from holdfast.cluster.delivery.group.blame import NOT_CHARGED
 
 #: Seconds after a change of leader, or a broken stream, within which a member may lose its place over it.
 _UNSETTLED = 10.0
@@ -280,7 +280,7 @@ def dead(evidence: Evidence, letters: Sequence[Letter]) -> list[str]:
         if letter.origin in poison and letter.attempts != rules.ATTEMPTS:
             wrong.append(f"{what} says {letter.attempts} attempts of {rules.ATTEMPTS}")
         # A record that becomes a suspect gets an error, but no attempt.
-        attempts = [error for error in letter.errors if not error.endswith(RUNS_ALONE)]
+        attempts = [error for error in letter.errors if not error.endswith(NOT_CHARGED)]
         if len(attempts) > letter.attempts or (len(letter.errors) < 5 and len(attempts) != letter.attempts):
             wrong.append(f"{what} has {len(letter.errors)} errors of {letter.attempts} attempts")
         why = rules.POISON if letter.origin in poison else rules.SPOILED

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from holdfast.chaos.checker.handler_events import Called, Killed
 from holdfast.chaos.members.handling import Item
 from holdfast.chaos.sim.crew import Crew, Hand
-from holdfast.chaos.sim.workers import Work, Worker
+from holdfast.chaos.sim.workers import IN_FLIGHT, Work, Worker
 from holdfast.client.model.types import Record
 
 #: A blocking record stops its program for this many seconds, which is longer than the ack timeout.
@@ -46,7 +46,7 @@ class Poisoned(Worker):
         if self.settling or item.lost or not self.work.deadly(item.record.value):
             await super()._answer(item)
             return
-        await _die_of(self, item.record)
+        await _die_of(self, item.record, max(IN_FLIGHT))
 
 
 class Deadly(Crew):
@@ -77,13 +77,13 @@ class Victim(Hand):
         deadly = next((each for each in records if zlib.crc32(each.value) % self.work.rare == 0), None)
         if deadly is not None and not self.settling:
             if not self.work.blocks:
-                await _die_of(self, deadly)
+                await _die_of(self, deadly, self.work.concurrency * (self.work.batch or 1))
             self._freeze(self.life, _BLOCKED_S)
         await super()._work_on(records, note)
 
 
-async def _die_of(worker: Worker, record: Record) -> None:
+async def _die_of(worker: Worker, record: Record, at_once: int) -> None:
     spot = record.topic, record.partition, record.offset
-    worker.history.add(Killed(worker.name, worker.work.group, spot, worker.now))
+    worker.history.add(Killed(worker.name, worker.work.group, spot, worker.now, at_once))
     worker.kill_soon()
     await asyncio.Event().wait()

@@ -27,6 +27,9 @@ TOPICS = {TOPIC: 2, DEAD: 1}
 #: Seconds without a sign of life after which a member is given up: the least there may be.
 _ACK_TIMEOUT = 5.0
 
+#: A worker asks for one of these numbers of records.
+IN_FLIGHT = (1, 5, 40)
+
 
 class Work:
     """A group of a run: what its definition says, and how its handlers fare.
@@ -197,7 +200,7 @@ class Worker(Actor):
             self._member = member = bus.join(
                 work.group,
                 work.asked(),
-                max_in_flight=rng.choice((1, 5, 40)),
+                max_in_flight=rng.choice(IN_FLIGHT),
                 concurrency=concurrency,
                 member_id=self.name if self._static else f"{self.name}-{self.life}",
                 static_grace=rng.choice((0.5, 3.0)) if self._static else None,

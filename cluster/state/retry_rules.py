@@ -80,6 +80,7 @@ def next_row(
         lane=item.lane or was.lane,
         errors=(*was.errors, (now_us, cut(item.error))) if item.error else was.errors,
         traceback=item.traceback if item.error else was.traceback,
+        width=min(item.width, _MAX_COUNT) if state == State.SUSPECT else 0,
     )
     return row, last
 

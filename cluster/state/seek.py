@@ -122,7 +122,7 @@ def note_restart(context: EntryContext, group: str, start: CommittedOffset) -> N
     if context.level >= RESTARTS.level:
         flow = flows.read(context.w, group, start.topic_id, start.partition)
         flow = replace(flow, restart_index=context.index, restart_offset=start.offset)
-        flow = replace(flow, discarded_first=0, discarded_end=0, lost_below=0)
+        flow = replace(flow, discarded_first=0, discarded_end=0, lost_below=0, lost=())
         flows.write(context.w, group, start.topic_id, start.partition, flow)
 
 

@@ -69,10 +69,7 @@ def settle(
             edit.write()
             for first, end in ranges_of(edit, wanted.base, wanted.runs) if op.by_operator else ():
                 note_discarded(context, edit, first, end)
-            if wanted.lost_below > edit.row.lost_below:
-                place = edit.group, edit.topic.id, edit.partition
-                row = replace(flows.read(context.w, *place), lost_below=wanted.lost_below)
-                flows.write(context.w, *place, row)
+            _note_lost(context, edit, wanted)
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
         if edit is not None and context.level >= OPERATOR_ACTIONS.level:
             # The coordinator may not know yet that an operator has settled a record.
@@ -148,6 +145,7 @@ def add_state(
                 attempts=row.attempts,
                 due_us=row.due_us,
                 state=int(row.state),
+                width=row.width,
             )
 
 
@@ -158,6 +156,16 @@ def note_discarded(context: EntryContext, edit: FlowEdit, first: int, end: int) 
     if row.discarded_end:
         first, end = min(row.discarded_first, first), max(row.discarded_end, end)
     flows.write(context.w, *place, replace(row, discarded_first=first, discarded_end=end))
+
+
+def _note_lost(context: EntryContext, edit: FlowEdit, wanted: log_pb2.FlowSettle) -> None:
+    """Store which records were lost, until the floor has passed them. Call this after the edit is written."""
+    below = max(wanted.lost_below, edit.row.lost_below)
+    lost = tuple(wanted.lost[: 2 * min(len(wanted.lost) // 2, flows.MAX_LOST_RANGES)]) or edit.row.lost
+    lost = lost if edit.floor < below else ()
+    if (below, lost) != (edit.row.lost_below, edit.row.lost):
+        place = edit.group, edit.topic.id, edit.partition
+        flows.write(context.w, *place, replace(flows.read(context.w, *place), lost_below=below, lost=lost))
 
 
 def _check_unsettled(edit: FlowEdit, wanted: log_pb2.FlowSettle) -> None:

@@ -113,3 +113,6 @@ LINK_REPORTS = Feature(7, "reports of missing links need")
 STORED_TOPICS = Feature(7, "storing the topics of members needs")
 #: A leader's first entry holds a random id, by which two versions of one log are told apart.
 LEADERSHIPS = Feature(7, "noticing old snapshots needs")
+
+#: A flow stores which records were lost, and a suspect stores with how many others it may run.
+NARROWING = Feature(8, "checking several suspects at once needs")

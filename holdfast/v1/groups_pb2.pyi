@@ -479,7 +479,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects")
     BOTTLENECK_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
@@ -495,6 +495,7 @@ class Diagnosis(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     PAUSED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     OPEN_BREAKERS_FIELD_NUMBER: _ClassVar[int]
+    SUSPECTS_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -510,7 +511,8 @@ class Diagnosis(_message.Message):
     error: str
     paused_members: int
     open_breakers: int
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ...) -> None: ...
+    suspects: int
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

@@ -677,7 +677,7 @@ class SettleOp(_message.Message):
     def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., by_operator: bool = ...) -> None: ...
 
 class FlowSettle(_message.Message):
-    __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies", "lost_below")
+    __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies", "lost_below", "lost")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
@@ -687,6 +687,7 @@ class FlowSettle(_message.Message):
     RETRIES_FIELD_NUMBER: _ClassVar[int]
     TALLIES_FIELD_NUMBER: _ClassVar[int]
     LOST_BELOW_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     fence: int
@@ -696,7 +697,8 @@ class FlowSettle(_message.Message):
     retries: _containers.RepeatedCompositeFieldContainer[RetryItem]
     tallies: _containers.RepeatedCompositeFieldContainer[TalliedRecords]
     lost_below: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., floor: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., retries: _Optional[_Iterable[_Union[RetryItem, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[TalliedRecords, _Mapping]]] = ..., lost_below: _Optional[int] = ...) -> None: ...
+    lost: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., floor: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., retries: _Optional[_Iterable[_Union[RetryItem, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[TalliedRecords, _Mapping]]] = ..., lost_below: _Optional[int] = ..., lost: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TalliedRecords(_message.Message):
     __slots__ = ("tally", "chunk", "bits")
@@ -717,7 +719,7 @@ class FilterFailure(_message.Message):
     def __init__(self, where: _Optional[str] = ..., last_error: _Optional[str] = ...) -> None: ...
 
 class RetryItem(_message.Message):
-    __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead", "traceback")
+    __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead", "traceback", "width")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -725,6 +727,7 @@ class RetryItem(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     TRACEBACK_FIELD_NUMBER: _ClassVar[int]
+    WIDTH_FIELD_NUMBER: _ClassVar[int]
     offset: int
     cause: RetryCause
     delay_ms: int
@@ -732,7 +735,8 @@ class RetryItem(_message.Message):
     error: str
     dead: bool
     traceback: str
-    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ..., traceback: _Optional[str] = ...) -> None: ...
+    width: int
+    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ..., traceback: _Optional[str] = ..., width: _Optional[int] = ...) -> None: ...
 
 class TransactOp(_message.Message):
     __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays", "routed")
@@ -1184,18 +1188,20 @@ class FlowState(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ..., retries: _Optional[_Iterable[_Union[RetryState, _Mapping]]] = ...) -> None: ...
 
 class RetryState(_message.Message):
-    __slots__ = ("offset", "attempts", "due_us", "state", "settled")
+    __slots__ = ("offset", "attempts", "due_us", "state", "settled", "width")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     DUE_US_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
+    WIDTH_FIELD_NUMBER: _ClassVar[int]
     offset: int
     attempts: int
     due_us: int
     state: RecordState
     settled: bool
-    def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., due_us: _Optional[int] = ..., state: _Optional[_Union[RecordState, str]] = ..., settled: bool = ...) -> None: ...
+    width: int
+    def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., due_us: _Optional[int] = ..., state: _Optional[_Union[RecordState, str]] = ..., settled: bool = ..., width: _Optional[int] = ...) -> None: ...
 
 class TransactResult(_message.Message):
     __slots__ = ("appends", "repeated_call", "delays")

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from itertools import count
+from math import ceil, log
 
 import pytest
 
+from holdfast.storage import flows
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2
-from tests.support.live_kit import Client, World, definition
+from tests.support.live_kit import GROUP, Client, World, definition
 
 PARTITION, KEY, NONE = bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
 JOINED = {}
 EARLIER_WORKER = {"own_topics": True, "key_runs": True}
-WORKER = {**EARLIER_WORKER, "announces_suspects": True}
+SHARING_WORKER = {**EARLIER_WORKER, "announces_suspects": True}
+WORKER = {**SHARING_WORKER, "is_only_handler": True}
 A = ("t", 0, 0)
 
 
@@ -27,7 +30,7 @@ class Group:
             ordering=ordering, retry=retry, dead_letter_topic="dead", ack_timeout_ms=5_000, **fields
         )
         self._names = count()
-        for partition in range(partitions):
+        for partition in range(partitions if records else 0):
             self.world.publish("t", partition, *(b"%d" % (n % 7) for n in range(records)))
 
     def start(self, **start):
@@ -51,26 +54,37 @@ def announce(member, place):
     member.settle(extensions=[bus_pb2.Extension(of=of)])
 
 
-@pytest.mark.parametrize("start", [JOINED, EARLIER_WORKER, WORKER], ids=["joined", "earlier", "worker"])
+@pytest.mark.parametrize(
+    ("start", "extra"),
+    [
+        (JOINED, None),
+        (EARLIER_WORKER, 2),
+        (WORKER, 2),
+        (SHARING_WORKER, 3),
+        ({**WORKER, "concurrency": 16}, 3),
+    ],
+    ids=["joined", "earlier", "worker", "sharing", "concurrent"],
+)
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @pytest.mark.parametrize(
     ("attempts", "partitions", "prefetch", "silently"),
     [(1, 1, 1_000, False), (1, 3, 8, True), (3, 3, 1_000, True), (2, 1, 1, False)],
 )
-def test_a_killer_costs_its_attempts_and_two_crashes(
-    start, ordering, attempts, partitions, prefetch, silently
+def test_a_killer_costs_its_attempts_and_a_few_crashes(
+    start, extra, ordering, attempts, partitions, prefetch, silently
 ):
     """The last acks die with each member, and a new leader follows each crash."""
     group = Group(ordering, attempts=attempts, partitions=partitions, records=24)
     world, killer, crashes = group.world, ("t", partitions - 1, 19), 0
     member = group.start(credits=prefetch, **start)
+    extra = extra or 1 + max(1, ceil(log(len(member.handed), 4)))
     while held := list(member.handed):
         assert all(member.handed[place].attempts == 0 for place in held if place != killer)
-        if start is WORKER and member.session.holder.alone:
+        if "announces_suspects" in start and member.session.holder.alone:
             announce(member, *held)
         if killer in held:
             crashes += 1
-            assert crashes <= attempts + 2
+            assert crashes <= attempts + extra
             group.lose(member, silently=silently)
             world.lead()
             member = group.start(credits=prefetch, **start)
@@ -107,6 +121,142 @@ def test_only_records_that_were_lost_before_become_suspects():
     group.lose(group.start(credits=2))
     group.lose(group.start())
     assert group.rows() == {0: (0, State.SUSPECT), 1: (0, State.SUSPECT)}
+
+
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_one_loss_makes_no_suspect_of_an_older_record(has_new_leader):
+    group = Group(records=4)
+    older, younger = group.start(credits=2), group.start(credits=2)
+    group.lose(younger)
+    if has_new_leader:
+        held = list(older.handed)
+        group.world.lead()
+        older.connect(holding=held)
+        group.world.advance(5)
+    group.world.leader.credit(older.session, 1)
+    group.world.settle_down()
+    assert {0, 1, 2} <= {place[2] for place in older.handed}
+    group.lose(older)
+    assert 2 in group.rows()
+    assert not group.rows().keys() & {0, 1}
+
+
+def test_a_silence_loses_an_extended_record_only_once():
+    group = Group()
+    member = group.start()
+    of = bus_pb2.OffsetRuns(slot=member.slot("t", 0), base=0, runs=[0, 2])
+    member.settle(extensions=[bus_pb2.Extension(of=of, by_ms=20_000)])
+    group.world.advance(6)
+    group.lose(member)
+    assert group.rows() == {}
+
+
+def test_the_lost_records_are_stored_within_a_bound_until_they_are_settled():
+    group = Group(KEY, records=0)
+    world, first, second = group.world, group.start(credits=0), group.start(credits=0)
+    world.publish("t", 0, *(b"%d" % n for n in range(2 * flows.MAX_LOST_RANGES + 20)))
+    for member in (first, second) * (flows.MAX_LOST_RANGES + 10):
+        world.leader.credit(member.session, 1)
+        world.run()
+
+    def stored():
+        with world.store.read() as reader:
+            return flows.read(reader, GROUP, world.topics["t"], 0).lost
+
+    group.lose(first)
+    assert stored() == tuple(range(2 * flows.MAX_LOST_RANGES))
+    for member in (second, group.start()):
+        member.ack(*member.handed)
+    world.advance(1)
+    assert stored() == ()
+
+
+def work(group, member):
+    """Ack all that a member holds, until it gets no more. Return how many records it held each time."""
+    sizes = []
+    while held := list(member.handed):
+        sizes.append(len(held))
+        member.ack(*held)
+        group.world.leader.credit(member.session, len(held))
+        group.world.settle_down()
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("ordering", "kills", "sizes"),
+    [
+        (NONE, 1, [64]),
+        (NONE, 2, [16] * 4),
+        (NONE, 3, [4] * 4 + [48]),
+        (NONE, 10, [1] * 4 + [60]),
+        (PARTITION, 2, [16] * 4),
+        (PARTITION, 10, [1, 63]),
+    ],
+)
+def test_a_joined_member_holds_a_quarter_after_each_loss(ordering, kills, sizes):
+    group = Group(ordering, records=64, attempts=20)
+    for _ in range(kills):
+        group.lose(group.start())
+    assert work(group, group.start()) == sizes
+
+
+def test_ten_kills_pause_a_process_for_one_record():
+    group = Group(records=8)
+    for _ in range(10):
+        group.lose(group.start(**SHARING_WORKER))
+    member, pauses = group.start(**SHARING_WORKER), 0
+    for _ in range(8):
+        pauses += member.session.holder.is_isolated
+        member.ack(*member.handed)
+        group.world.settle_down()
+    assert pauses == 1
+    assert group.world.settled("t", 0) == set(range(8))
+
+
+def test_a_suspect_is_not_charged_while_other_handlers_may_run():
+    """The handler extends the lease itself, which looks like an announcement."""
+    group = Group(records=1)
+    for _ in range(2):
+        group.lose(group.start(**SHARING_WORKER))
+    member = group.start(**SHARING_WORKER)
+    announce(member, A)
+    group.lose(member)
+    assert group.rows() == {0: (0, State.SUSPECT)}
+
+
+def test_max_lease_ends_a_suspect_that_does_not_wait_for_its_process():
+    group = Group(records=1, max_lease_ms=3_000)
+    for _ in range(2):
+        group.lose(group.start(**SHARING_WORKER))
+    group.start(**SHARING_WORKER)
+    group.world.advance(4)
+    assert len(group.world.letters("dead")) == 1
+
+
+def test_idle_members_share_the_suspects_that_run_alone():
+    group = Group(records=3)
+    for _ in range(2):
+        group.lose(group.start(**WORKER))
+    assert [len(group.start(**WORKER).handed) for _ in range(3)] == [1, 1, 1]
+
+
+def test_suspects_keep_the_concurrency_of_their_tenant():
+    group = Group(records=0, fair_by="tenant", tenant_concurrency=2)
+    group.world.publish("t", 0, *[b"x"] * 8)
+    start = {**WORKER, "concurrency": 64}
+    for _ in range(2):
+        group.lose(group.start(**start))
+    assert work(group, group.start(**start)) == [2] * 4
+
+
+@pytest.mark.parametrize(("downtime", "first"), [(60, 1), (200, 0)])
+def test_a_record_that_keeps_killing_yields_to_others_for_a_while(downtime, first):
+    group = Group(records=1, attempts=20)
+    for _ in range(3):
+        group.lose(group.start())
+    group.world.publish("t", 0, b"healthy")
+    group.world.advance(downtime)
+    assert list(group.start().handed) == [("t", 0, first)]
 
 
 def test_a_seek_forgets_a_loss():

@@ -10,6 +10,7 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
+from holdfast.cluster.delivery.fetching.suspects import Search
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.flow import Flow
@@ -231,7 +232,7 @@ class OneGroup:
     def __init__(self, definition: Definition) -> None:
         self.definition = definition
         self.settings = DeliverySettings(credit_linger=0.0)
-        self.aside: Holder | None = None
+        self.search = Search()
         self.skips = SimpleNamespace(judges=lambda flow, state: False)
         self.flows: dict[int, Flow] = {}
         self.owners: dict[int, Holder] = {}

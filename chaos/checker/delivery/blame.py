@@ -6,7 +6,7 @@ Both promises need feature level 7, so they are judged only in a run that had th
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -18,8 +18,8 @@ from holdfast.chaos.checker.handler_events import Killed
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
 
-#: A record that kills its members costs this many crashes more than it has attempts.
-_EXTRA_CRASHES = 2
+#: The search for a killing record takes a crash for each such factor in the records that run at once.
+_NARROWING = 4
 
 
 class _Loss(NamedTuple):
@@ -39,9 +39,10 @@ def check(view: View, group: Group, conditions: Conditions | None, findings: Fin
         return
     losses = _losses(group)
     kills = [kill for kill in view.of(Killed) if kill.group == group.name]
+    if group.attempts and not any(flow.sought for flow in group.flows):
+        _judge_crashes(group, kills, findings)
     for flow in group.flows:
         if not flow.sought:
-            _judge_crashes(flow, kills, findings)
             for story in flow.stories.values():
                 _judge_charges(flow, story, losses, findings)
 
@@ -100,24 +101,44 @@ def _judge_charges(flow: Flow, story: Timeline, losses: list[_Loss], findings: F
             )
 
 
-def _judge_crashes(flow: Flow, kills: list[Killed], findings: Findings) -> None:
-    """Judge *killer-unstopped*: a record kills at most two members more than it has attempts.
+def _most_crashes(attempts: int, at_once: int) -> int:
+    """Return how many crashes a killing record may cost in a process that has one handler."""
+    crashes = attempts + 2
+    while (at_once := math.ceil(at_once / _NARROWING)) > 1:
+        crashes += 1
+    return crashes
+
+
+def _judge_crashes(group: Group, kills: list[Killed], findings: Findings) -> None:
+    """Judge *killer-unstopped*: each killing record costs its group a bounded number of crashes.
 
     Only the crashes under one leader count, because a crash that takes the leader along leaves no trace.
+    A loss with another cause may begin the search again, so it counts like a further killing record.
     """
-    group = flow.group
-    crashes: Counter[tuple[int, float]] = Counter()
+    flows = {(flow.topic, flow.partition): flow for flow in group.flows}
+    of_leader: dict[float, list[Killed]] = defaultdict(list)
+    fatal: set[str] = set()
     for kill in kills:
-        story = flow.stories.get(kill.spot[2]) if kill.spot[:2] == (flow.topic, flow.partition) else None
+        story = flow.stories.get(kill.spot[2]) if (flow := flows.get(kill.spot[:2])) else None
         calls = [each for each in story.handed if each.client == kill.client] if story else []
         handed = next((each for each in reversed(calls) if each.at <= kill.at), None)
         if handed is None or group.doubtful(handed) or group.session(handed).deposed <= kill.at:
             continue
-        crashes[key := (handed.offset, group.session(handed).deposed)] += 1
-        if group.attempts and crashes[key] == group.attempts + _EXTRA_CRASHES + 1:
-            findings.add(
-                "killer-unstopped",
-                f"{flow.where}: offset {handed.offset} has killed {crashes[key]} members under one leader,"
-                f" with {group.attempts} attempts",
-                kill.at,
-            )
+        crashes = of_leader[group.session(handed).deposed]
+        if handed.session not in fatal:  # Two records may kill one member at the same moment.
+            crashes.append(kill)
+        fatal.add(handed.session)
+    for deposed, crashes in of_leader.items():
+        others = [
+            at
+            for name, session in group.sessions.by_name.items()
+            if session.deposed == deposed and name not in fatal
+            for at in (*(at for at, _ in session.silences), *(() if session.orderly else (session.lost,)))
+        ]
+        most = _most_crashes(group.attempts, max((kill.at_once for kill in kills), default=1))
+        for count, kill in enumerate(crashes, 1):
+            killers = len({each.spot for each in kills if crashes[0].at <= each.at <= kill.at})
+            if count > most * (killers + sum(at < kill.at for at in others)):
+                text = f"{killers} records have killed {count} members of one leader; each may kill {most}"
+                findings.add("killer-unstopped", f"group {group.name}: {text}", kill.at)
+                break

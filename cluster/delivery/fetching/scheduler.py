@@ -2,12 +2,12 @@
 
 Due retries go first up to their share of the member. Then the flows take turns with first attempts: records
 that were released or whose key became free, then unread ones. Further retries may take what is left.
-A suspect, a record that may have killed a member, is sent alone.
+Suspects, records that may have killed members, go before all of them, as far as ``suspects.py`` allows.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -21,7 +21,6 @@ from holdfast.cluster.group_definition import Ordering
 from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
-from holdfast.storage.retries import State
 
 #: Decoding a batch costs as much as checking this many claims, plus one claim per this many bytes.
 _BATCH_CLAIMS = 5
@@ -51,7 +50,7 @@ def next_delivery(
     """Choose the next records for ``holder``, and lease them to it.
 
     Spends the holder's credits, and updates ``lease``, ``turn``, ``alone`` and ``linger_until`` of the
-    holder, ``aside`` of the group, and ``pause`` and ``at_end`` of the flows.
+    holder, ``search`` of the group, and ``pause`` and ``at_end`` of the flows.
 
     Other members may depend on one that is given nothing. So the caller has to fetch again for every member
     when a suspect comes up, and when a member leaves.
@@ -79,23 +78,38 @@ def next_delivery(
     hand_out = Selection(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered)
     if not (flows := hand_out.with_known_keys(flows)):
         return None
-    turns, is_owner = holder.suspect_turns, group.definition.ordering == Ordering.PARTITION
+    search, turns = group.search, holder.suspect_turns
+    holds_suspects = search.review(holder)
+    is_owner = group.definition.ordering == Ordering.PARTITION
+    failing = [flow for flow in flows if len(flow.retrying)]
     if turns.is_new and not (is_owner and holder.in_flight):
         # Only the stored rows show how long the member was down, because the leader forgets an empty group.
-        rows = (flow.retrying.get(offset) for flow in flows for offset in flow.retrying)
-        if deaths := [row.due_us for row in rows if row is not None and row.state == State.SUSPECT]:
-            turns.rest((stamp_us - max(deaths)) / 1_000_000, now)
+        rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
         # A partition owner stays new, because it may later inherit a suspect along with healthy partitions.
-        turns.is_new = is_owner and not deaths
-    if turns.rests(now):
-        group.aside = None if group.aside is holder else group.aside
+        turns.is_new = not turns.rest_after_crashes(rows, stamp_us, now) and is_owner
+    rests = turns.rests(now)
+    suspected = hand_out.with_suspects(failing)
+    alone = search.alone(suspected, holder, stamp_us, int(rests)) if suspected else []
+    fetched = None
+    if search.stands_aside(holder, alone):
+        if holder.in_flight:
+            return None
+        fetched = hand_out.suspects(alone)
+    if fetched is None and suspected:
         holder.share.has_left_some = True
-        if (fetched := hand_out.from_all(flows)) is not None:
-            return fetched
-    elif not _stands_aside(group, holder, flows, stamp_us):
-        return hand_out.from_all(flows)
-    fetched = None if holder.in_flight else hand_out.suspect(flows)
-    turns.began = now if holder.alone else None
+        fetched = hand_out.suspects(search.together(suspected, holder, stamp_us))
+    if fetched is None:
+        # A handler's next suspect would wait behind prefetched records, which a crash would also lose.
+        is_limited = holds_suspects and holder.share.is_handler
+        withheld = max(holder.credits - max(holder.concurrency - holder.in_flight, 0), 0) if is_limited else 0
+        holder.credits -= withheld
+        holder.share.has_left_some |= is_limited
+        try:
+            fetched = hand_out.from_all(flows)
+        finally:
+            holder.credits += withheld
+    if fetched is None and rests and not holder.in_flight:
+        fetched = hand_out.suspects(search.alone(suspected, holder, stamp_us, 0))
     return fetched
 
 
@@ -162,25 +176,3 @@ def take_up(
                 queue_ids[offset] = 0
                 flow.unknown_keys.add(offset)
     return flow.hold(holder, wanted, queue_ids, stamp_us, before)
-
-
-def _relieves(holder: Holder, aside: Holder) -> bool:
-    return not (holder.in_flight or aside.alone) if aside.in_flight else aside.credits <= 0
-
-
-def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stamp_us: int) -> bool:
-    """Tell whether the member is reserved for a suspect, reserving it if one waits and no other is.
-
-    A reserved member is sent nothing until it has no records in flight. An idle member may replace it.
-    """
-    waits = any(flow.next_suspect(holder, stamp_us) is not None for flow in flows if len(flow.retrying))
-    if group.definition.ordering == Ordering.PARTITION:
-        return waits  # Only the partition's owner can take the suspect.
-    aside = group.aside
-    if not waits:
-        if aside is holder:
-            group.aside = None
-        return False
-    if aside is None or aside.gone or _relieves(holder, aside):
-        group.aside = holder
-    return group.aside is holder

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from itertools import islice, repeat, takewhile
 from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
+from holdfast.cluster.delivery.fetching.suspects import Search, Suspect
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import Slice
@@ -70,8 +71,10 @@ class Skips(Protocol):
 class Delivering(Protocol):
     """Describes the parts of a group that the scheduler uses."""
 
-    #: The member that is reserved for suspects (records that may have crashed one); the scheduler sets it.
-    aside: Holder | None
+    @property
+    def search(self) -> Search:
+        """Return the state of the search for a record that kills members."""
+        ...
 
     @property
     def definition(self) -> Definition: ...
@@ -162,21 +165,54 @@ class Selection:
             return flows
         return () if is_limited else [flow for flow in flows if flow.key not in waiting]
 
-    def suspect(self, flows: Sequence[Flow]) -> Fetched | None:
-        """Lease one suspect to the member, as a delivery of its own."""
-        warm = []
-        for flow in sorted(flows, key=lambda it: it.due_us(it.next_suspect(self._holder, self._stamp_us))):
+    def with_suspects(self, flows: Sequence[Flow]) -> list[Flow]:
+        """Return the flows that have a suspect for the member now."""
+        found = []
+        for flow in flows:
+            # Under a new leader a suspect is eligible only behind the cursor. It must not come too late
+            # for the member's credits.
+            if not isinstance(flow, OrderedFlow) and flow.cursor < flow.retrying.top and self._look_at(flow):
+                with suppress(NotLoadedError, DamagedRowError):  # ``from_all`` reports these errors.
+                    self._pass_begun(flow)
+            if flow.due_suspects(self._holder, self._stamp_us):
+                found.append(flow)
+        return found
+
+    def _pass_begun(self, flow: Flow) -> None:
+        """Move the cursor to the next record that is neither settled, leased nor failed."""
+        if isinstance(flow, UnorderedFlow):
+            flow.front()
+        while isinstance(flow, KeyedFlow) and flow.has_begun(at := flow.cursor):
+            if at >= min(flow.retrying.top, self._end) or self._looked_at >= MOST_LOOKED_AT:
+                break
+            columns = self._columns(flow, at)
+            stop = min(flow.window.next_open(at + 1), columns.end)
+            if isinstance(flow, FairFlow):
+                flow.read_on(columns.tenants(flow.fair_by), stop)
+            else:
+                flow.pick(columns, stop, self._holder, self._lease, 1, 1)
+            self._looked_at += 1
+
+    def suspects(self, chosen: Iterable[Suspect]) -> Fetched | None:
+        """Lease suspects as a delivery of their own; return None if none can be sent now."""
+        holder, search = self._holder, self._group.search
+        for it in chosen:
             try:
-                offset = flow.next_suspect(self._holder, self._stamp_us) if self._look_at(flow) else None
-                if offset is not None:
-                    self._pick_one(flow, offset)
-                    self._holder.alone = self._fetched.is_suspect = True
-                    return self._done()
-                warm.append(flow)
+                if self._look_at(it.flow) and it == search.next_of(it.flow, holder, self._stamp_us, it.width):
+                    self._pick_one(it.flow, it.offset)
+                    search.add(holder, it, self._now, self._stamp_us)
             except NotLoadedError as miss:
-                self._group.tell(Cold(flow, miss.chunk))
-        # The member is not kept idle for a suspect that has yet to be fetched.
-        return self.from_all(warm) if 0 < len(warm) < len(flows) else self._done()
+                self._group.tell(Cold(it.flow, miss.chunk))
+            except DamagedRowError:
+                if not self._retries:
+                    raise
+            if holder.alone or holder.credits <= 0 or self._left <= 0:
+                break
+        if not self._retries:
+            return None
+        self._fetched.is_suspect = holder.alone and holder.is_isolated
+        self._fetched.has_backlog = True  # A batch cannot fill up, so it should begin at once.
+        return self._done()
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
@@ -202,8 +238,6 @@ class Selection:
             share.has_left_some |= any(
                 flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
             )
-        for flow in list(self._retries):
-            self._pack(flow, [])
         return self._done()
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
@@ -248,10 +282,15 @@ class Selection:
         # A member begins records in the order of their delivery, but its ordered partitions take turns.
         ahead = 0 if isinstance(flow, OrderedFlow) else holder.in_flight - holder.concurrency
         share.add(flow.key, offset, ahead, partial(flow.is_with, holder, offset))
-        self._retries.setdefault(flow, []).append(pick)
+        self._reserve(flow, offset, columns)
+        return True
+
+    def _reserve(self, flow: Flow, offset: int, columns: Columns) -> None:
+        """Keep a leased record that has failed before, to pack it with the others of its flow."""
+        holder = self._holder
+        self._retries.setdefault(flow, []).append((offset, columns))
         self._reserved += columns.row.length if holder.whole_only else columns.size_of(offset - columns.base)
         holder.credits -= 1
-        return True
 
     def _lease_first_attempts(self, flows: Sequence[Flow]) -> None:
         """Lease records from each flow in turn, until credits or bytes run out."""
@@ -280,7 +319,7 @@ class Selection:
     def _withhold(self, flow: Flow) -> int:
         """Take the credits that a handler may not spend on lost records, and return their number.
 
-        If the handler dies too, each of these records has to run alone. Other members are not limited,
+        If the handler dies too, each of these records becomes a suspect. Other members are not limited,
         because they may wait for more records before they settle any.
         """
         holder = self._holder
@@ -300,6 +339,8 @@ class Selection:
         return self._room - self._fetched.bytes - self._reserved
 
     def _done(self) -> Fetched | None:
+        for flow in list(self._retries):
+            self._pack(flow, [])
         fetched, holder = self._fetched, self._holder
         if not fetched.records:
             return fetched if self._came_to_due or self._looked_at >= MOST_LOOKED_AT else None
@@ -325,8 +366,6 @@ class Selection:
             self._group.tell(Vanished(flow))
             return False
         before = flow.window.floor
-        if flow.lost_below:
-            self._holder.lost_below[flow.key] = flow.lost_below
         if state.start_offset > before and flow.stop > before:
             flow.raise_floor(min(state.start_offset, flow.stop))
             self._group.tell(Trimmed(flow, before, flow.window.floor))
@@ -341,7 +380,7 @@ class Selection:
     def _from(self, flow: Flow) -> None:
         if isinstance(flow, (KeyedFlow, UnorderedFlow)):
             failed = len(flow.retrying)
-            suspect = flow.next_suspect(self._holder, self._stamp_us) if failed else None
+            suspects = len(flow.due_suspects(self._holder, self._stamp_us)) if failed else 0
             if not self._picks(flow) and isinstance(flow, UnorderedFlow):
                 if flow in self._retries:
                     self._has_more |= flow.front().first < self._end
@@ -349,8 +388,8 @@ class Selection:
                     self._run(flow, flow.front())
             # Under a new leader a suspect becomes eligible only when the cursor reaches it. Have the member
             # fetch again, because nothing else may wake it.
-            if failed and suspect is None:
-                self._came_to_due |= flow.next_suspect(self._holder, self._stamp_us) is not None
+            if failed:
+                self._came_to_due |= len(flow.due_suspects(self._holder, self._stamp_us)) > suspects
         elif isinstance(flow, OrderedFlow) and flow not in self._retries:
             front, share = flow.front(self._holder, self._stamp_us), self._holder.share
             # Send nothing behind a retry in flight: it would use up credits that other partitions need.
@@ -367,13 +406,13 @@ class Selection:
     # -- picks --------------------------------------------------------------
 
     def _pick_one(self, flow: Flow, offset: int) -> None:
-        """Lease a single failed record, and add it to the delivery."""
+        """Lease a single failed record; ``_pack`` adds it to the delivery."""
         columns = self._columns(flow, offset)
         if isinstance(flow, FairFlow):
             flow.limits.set_time(self._now)
             flow.meet(columns, offset)
         flow.hand_out(offset, self._holder, self._lease)
-        self._send(flow, [(offset, columns)])
+        self._reserve(flow, offset, columns)
 
     def _picks(self, flow: KeyedFlow | UnorderedFlow) -> bool:
         """Lease the records that are chosen one by one; return whether there were any."""

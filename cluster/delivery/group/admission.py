@@ -213,8 +213,8 @@ class Admission:
             through: the highest lease number to end, or None for all leases.
         """
         held, dying = session.holder.in_flight, 0
-        for partition, below in blamed.lost_below:
-            self._progress.note_loss(partition, below, now)
+        for partition, offsets in blamed.lost:
+            self._progress.note_loss(partition, offsets, now)
         charged = lease_recovery.give_up(
             self.state.partitions, session.holder, blamed.suspects, now=keep, through=through
         )
@@ -222,7 +222,8 @@ class Admission:
             partition.failed(each.offset, session)
             if cause is Cause.MAX_LEASE and not (self.state.owned or session.hello.by_calls):
                 session.overrun.add((partition.flow, each.offset))
-            self._progress.charge(partition, each, blamed.cause, now, blamed.error)
+            width = blamed.widths.get((partition.key, each.offset), 0)
+            self._progress.charge(partition, each, blamed.cause, now, blamed.error, width)
             dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
         self._progress.count_returned(cause, held - session.holder.in_flight, now, dying)
         if session.stored is not None:
@@ -253,7 +254,7 @@ class Admission:
             flows = (partition.flow for partition in state.partitions)
             if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
                 session.assignment_due = session.has_lost_run = True
-            blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), is_silent=True)
+            blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), silent_at=now)
             self.take_back(session, now, Cause.SILENCE, blamed, keep=now)
         if longest:
             for session in list(state.members.sessions.values()):

@@ -1,16 +1,21 @@
 """Decides which records are blamed when their member dies, falls silent, or exceeds ``max_lease``.
 
 A leader cannot know which of a member's records killed it, because the last acks die with the member. So it
-takes three steps, and only the third costs an attempt:
+narrows the search with each loss, and only the last step costs an attempt:
 
-1. After a first loss, the flow remembers how far the member's records reached (``lost_below``).
-2. If another member is lost with any of those records, they all become suspects.
-3. A suspect is delivered alone. If its member is lost then, the record is charged.
+1. After a first loss, the flow remembers which records the member held (``FlowRows.lost``).
+2. A record that is lost again becomes a suspect. Its *width* says how many suspects a member may hold with
+   it, and each loss quarters the width.
+3. At width 1, the member holds no other record. A loss is charged if nothing else ran in the process.
+4. After a loss there, the width is 0: the member pauses its whole process for the record.
+
+``fetching/suspects.py`` delivers the suspects.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from math import ceil
 from typing import NamedTuple, TypeAlias
 
 from holdfast.cluster.delivery.group.partitions import GroupPartition
@@ -18,52 +23,60 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import suspects_of
+from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.state.retry_rules import EXPIRED, LOST, SUSPECTED, is_last
 from holdfast.common.feature_levels import BLAME
+from holdfast.storage.retries import State
 from holdfast.v1 import log_pb2
 
 Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 
 #: The error of a record that becomes a suspect ends with these words.
-RUNS_ALONE = "; it runs alone now, and no attempt was charged"
+NOT_CHARGED = "; it is being checked, and no attempt was charged"
+#: Each loss divides the width by this, so suspects take at most this many times as long as other records.
+_NARROWING = 4
 
 
 class Blame(NamedTuple):
-    """Names the records to charge, and for each partition the offset below which records were lost."""
+    """Names the records to charge, the records that were lost, and the widths of new suspects."""
 
     suspects: Suspects
     cause: log_pb2.RetryCause = log_pb2.RETRY_CAUSE_UNSPECIFIED
     error: str = ""
-    lost_below: Sequence[tuple[GroupPartition, int]] = ()
+    lost: Sequence[tuple[GroupPartition, list[int]]] = ()
+    widths: Mapping[tuple[PartitionKey, int], int] = {}
 
 
 NOBODY = Blame({})
 
 
-def for_loss(state: GroupState, session: Session, error: str, *, is_silent: bool = False) -> Blame:
-    """Return the blame for a member's death or silence."""
+def for_loss(state: GroupState, session: Session, error: str, *, silent_at: float | None = None) -> Blame:
+    """Return the blame for a member's death, or for its silence, which ends no lease that is extended."""
     holder = session.holder
     if not holder.in_flight:
         return NOBODY
     needs_proof = state.context.level() >= BLAME.level
     if not needs_proof or ran_alone(state, session):
         # Only silence shows that a caller of Receive died. With the cause LOST, a suspect stays one.
-        is_lost = not is_silent or session.hello.by_calls or (needs_proof and holder.alone)
+        is_lost = silent_at is None or session.hello.by_calls or (needs_proof and holder.alone)
         return Blame(_begun(state, session), LOST if is_lost else EXPIRED, error)
-    suspects: dict[PartitionKey, set[int]] = {}
-    lost_below: list[tuple[GroupPartition, int]] = []
+    lost: list[tuple[GroupPartition, list[int]]] = []
     for partition in state.partitions:
-        if held := partition.flow.leases.of(holder):
-            # Members that die together have not fetched in between, so that is a first loss for all of them.
-            below = min(partition.flow.lost_below, holder.lost_below.get(partition.key, 0))
-            suspects[partition.key] = {at for it in held for at in range(it.first, min(it.end, below))}
-            lost_below.append((partition, held[-1].end))
-    return Blame(suspects, SUSPECTED, error + RUNS_ALONE, lost_below)
+        held = (at for it in partition.flow.leases.of(holder) for at in range(it.first, it.end))
+        if ended := [
+            at for at in held if silent_at is None or partition.flow.extended_until(at) <= silent_at
+        ]:
+            lost.append((partition, ended))
+    widths = _narrowed(holder, lost)
+    suspects: dict[PartitionKey, set[int]] = {}
+    for key, offset in widths:
+        suspects.setdefault(key, set()).add(offset)
+    return Blame(suspects, SUSPECTED, error + NOT_CHARGED, lost, widths)
 
 
 def for_overrun(state: GroupState, session: Session, error: str) -> Blame:
     """Return the blame for records that a member has held for ``max_lease``."""
-    waits_to_run_alone = session.holder.alone and not ran_alone(state, session)
+    waits_to_run_alone = session.holder.alone and session.holder.is_isolated and not ran_alone(state, session)
     return NOBODY if waits_to_run_alone else Blame(_begun(state, session), EXPIRED, error)
 
 
@@ -76,13 +89,32 @@ def ran_alone(state: GroupState, session: Session) -> bool:
         return True
     if not (holder.alone and session.hello.announces_suspects):
         return holder.alone  # A worker of an earlier release can run a suspect alone only within its group.
-    return any(it.flow.is_extended(holder) for it in state.partitions)
+    return holder.is_isolated and any(it.flow.is_extended(holder) for it in state.partitions)
 
 
 def is_fatal(state: GroupState, partition: GroupPartition, offset: int, cause: log_pb2.RetryCause) -> bool:
     """Tell whether a blame makes a record a dead letter."""
     row = partition.flow.retrying.get(offset)
     return row is not None and is_last(cause, row.attempts + (cause != SUSPECTED), state.definition)
+
+
+def _narrowed(
+    holder: Holder, lost: list[tuple[GroupPartition, list[int]]]
+) -> dict[tuple[PartitionKey, int], int]:
+    """Return the new width of each lost record that was lost before."""
+    second: list[tuple[PartitionKey, int]] = []
+    later: dict[tuple[PartitionKey, int], int] = {}
+    for partition, offsets in lost:
+        for offset in offsets:
+            if (row := partition.flow.retrying.get(offset)) and row.state == State.SUSPECT:
+                later[partition.key, offset] = row.width
+            elif partition.flow.was_lost(offset):
+                second.append((partition.key, offset))
+    # A handler's prefetched records do not run, but any other member may work on all that it holds.
+    at_once = holder.concurrency if holder.share.is_handler else holder.in_flight
+    together = max(len(later), min(later.values(), default=0))
+    width = 0 if holder.alone else ceil(min(together, at_once) / _NARROWING)
+    return dict.fromkeys(second, ceil(at_once / _NARROWING)) | dict.fromkeys(later, width)
 
 
 def _begun(state: GroupState, session: Session) -> Suspects:

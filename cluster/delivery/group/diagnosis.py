@@ -72,6 +72,8 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
         if looked >= MOST_ROWS:
             break
     found = groups_pb2.Diagnosis(bottleneck=groups_pb2.BOTTLENECK_NONE, lag=sum(lags.values()))
+    rows = islice(retries.scan_group(reader, name), MOST_ROWS)
+    found.suspects = min(sum(row.state == retries.State.SUSPECT for *_, row in rows), found.lag)
     members = [] if group is None else [it for it in group.state.members.sessions.values() if it.welcomed]
     if group is None or not members:
         found.waiting = found.lag

@@ -295,7 +295,7 @@ class Loading:
                     # The answer that would have reported this floor is lost or late.
                     self._notifications.tell_committed(partition)
             partition.flow.restart = row.restart
-            partition.flow.lost_below = max(partition.flow.lost_below, row.lost_below)
+            partition.flow.lost = partition.flow.lost or row.lost
             self._progress.end_exhausted(partition, now)
         if opened:
             with state.context.read() as reader:

@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.offset_ranges import ranges_from
 from holdfast.cluster.delivery.partition.flow_events import Trimmed
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
@@ -79,15 +80,16 @@ class Progress:
         cause: log_pb2.RetryCause,
         now: float,
         error: str = "",
+        width: int = 0,
     ) -> None:
         """Queue a failed attempt, or another change of a record's retry state, for the log."""
-        self._settling.charge(Charge(partition.key, charged.offset, cause, charged.queue_id, error), now)
+        charge = Charge(partition.key, charged.offset, cause, charged.queue_id, error, width=width)
+        self._settling.charge(charge, now)
 
-    def note_loss(self, partition: GroupPartition, below: int, now: float) -> None:
-        """Note, in the log too, that a member died or fell silent with records below an offset."""
-        if below > partition.flow.lost_below:
-            partition.flow.lost_below = below
-            self._settling.lost(partition.key, below, now)
+    def note_loss(self, partition: GroupPartition, offsets: list[int], now: float) -> None:
+        """Note, in the log too, that a member died or fell silent with the records at these offsets."""
+        partition.flow.add_lost(ranges_from(offsets))
+        self._settling.lost(partition.key, partition.flow.lost, now)
 
     def count_returned(self, cause: Cause, records: int, now: float, dying: int = 0) -> None:
         """Count records that came back to the group. All but ``dying`` of them are delivered again."""
@@ -107,7 +109,9 @@ class Progress:
         """Apply the log's result of a charge to the flow; return False if the charge took no effect."""
         flow, offset = partition.flow, retry.offset
         if retry.state:
-            flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id)
+            flow.result(
+                offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id, retry.width
+            )
             heappush(self._dues, (retry.due_us, partition.key))
         # The record has become a dead letter, or was settled meanwhile.
         elif charge.dead or retry.settled or offset in flow.window:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from holdfast.cluster.delivery.events import RecordsHeard
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
+from holdfast.cluster.delivery.fetching.suspects import Search
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.skipping import Skipping
@@ -33,7 +34,7 @@ class Sending:
     """Tracks the streams that may be sent records; implements ``selection.Delivering``.
 
     Attributes:
-        aside: the member that takes suspects, one at a time; the scheduler sets it.
+        search: tracks the suspects; the scheduler updates it.
         skipping: settles the records that are not to be sent.
         spreading: limits a handler's prefetch while another handler has a free place.
         turns: which streams are woken for records that any member may have.
@@ -42,7 +43,7 @@ class Sending:
     def __init__(
         self, state: GroupState, settling: Settling, progress: Progress, notifications: Notifications
     ) -> None:
-        self.aside: Holder | None = None
+        self.search = Search()
         self._state = state
         self._settling = settling
         self._progress = progress
@@ -68,6 +69,7 @@ class Sending:
     def remove(self, session: Session) -> None:
         """Stop sending to a stream; its unsent at-most-once deliveries are lost."""
         session.holder.gone = True
+        self.search.review(session.holder)
         self._by_holder.pop(session.holder, None)
         self._always.pop(session, None)
         self.spreading.remove(session)
@@ -199,7 +201,7 @@ class Sending:
             self._settling.end_spacing()
             self.turns.pass_on(session)
         elif (
-            self.aside is not None
+            self.search.aside is not None
             or holder.alone
             or session.overrun
             or holder.share.has_left_some

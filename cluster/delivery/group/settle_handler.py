@@ -95,7 +95,9 @@ class Acks:
     def _takes_next(self, session: Session, acked: int, credits: int) -> bool:
         """Tell whether a member has credits for all records that its acks unblock, so no other is woken."""
         holder = session.holder
-        able = session.willing and holder.takes and not holder.alone and self._sending.aside is not holder
+        able = (
+            session.willing and holder.takes and not holder.alone and self._sending.search.aside is not holder
+        )
         return able and holder.credits >= acked - credits
 
     def handler(self, session: Session, now: float) -> SettleHandler:

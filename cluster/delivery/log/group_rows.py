@@ -43,7 +43,7 @@ class FlowRows(msgspec.Struct):
     restart: Restart = Restart()
     chunks: list[tuple[int, int]] = msgspec.field(default_factory=list)
     retries: list[tuple[int, RetryRow]] = msgspec.field(default_factory=list)
-    lost_below: int = 0
+    lost: tuple[int, ...] = ()
 
 
 class GroupRows(msgspec.Struct):
@@ -85,7 +85,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
             # A member that has left owns nothing, whatever the row still says.
             place.fence, place.owner = flow.fence, flow.owner if flow.owner in living else ""
             place.restart = Restart(flow.restart_index, flow.restart_offset)
-            place.lost_below = flow.lost_below
+            place.lost = flow.lost or ((0, flow.lost_below) if flow.lost_below else ())
     for topic_id, partition, chunk, value in acks.scan_group(reader, name):
         place = places.get((topic_id, partition))
         if place is not None:

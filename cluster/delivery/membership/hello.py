@@ -16,7 +16,7 @@ from holdfast.v1 import bus_pb2
 #: The supported protocol versions: 0 for clients without leases, and the current one.
 PROTOCOLS = (0, 2)
 
-#: The highest concurrency that a member may declare. That many records are suspects if it dies.
+#: The highest concurrency that a member may declare. The search for a killing record starts there.
 MAX_CONCURRENCY = 10_000
 
 #: How many records a member may claim to still work on, and in how many partitions (a group's limit).
@@ -52,6 +52,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         calls: the number of parallel calls if the member handles batches; otherwise 0.
         key_runs: the member may be sent several records of a key in one delivery.
         announces_suspects: the member extends the lease of a suspect when it begins that record alone.
+        shares_process: the member announces suspects, and its process may have other handlers.
         unsettled: the number of records that the member had when its last stream broke.
         lets_go: a partition moves away only after the member has confirmed the hand-over.
         prefetch_bytes: the limit that ``Load`` applies, or 0 for no limit.
@@ -78,6 +79,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     calls: int = 0
     key_runs: bool = False
     announces_suspects: bool = False
+    shares_process: bool = False
     unsettled: int = 0
     credits: int = 0
     prefetch_bytes: int = 0
@@ -166,6 +168,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         key_runs=start.key_runs,
         unsettled=start.unsettled,
         announces_suspects=start.announces_suspects,
+        shares_process=start.announces_suspects and not start.is_only_handler,
         credits=start.credits,
         prefetch_bytes=start.prefetch_bytes,
         holding=_holding(start),

@@ -65,6 +65,8 @@ class Session:
             whole_only=not hello.protocol,
             settles_whole=hello.by_calls,
             key_runs=hello.key_runs,
+            shares_process=hello.shares_process,
+            is_isolated=not hello.shares_process,
             load=Load(hello.prefetch_bytes, hello.concurrency),
             share=RetryShare(hello.calls or hello.concurrency, is_handler=hello.own_topics is not None),
         )

@@ -19,6 +19,7 @@ from holdfast.cluster.delivery.partition.key_queues import CountedKeyQueues
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.delivery.partition.outcomes import Outcome
+from holdfast.cluster.delivery.partition.retrying import Retry
 from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.delivery.partition.tenant_queues import Tenant, TenantQueues
@@ -201,6 +202,14 @@ class FairFlow(KeyedFlow):
         tenant = row and (tenant_of_queue(row.queue_id) or row.tenant)
         return bool(tenant and self.limits.allows(tenant)) and super().may_retry(offset, holder, stamp_us)
 
+    def due_suspects(self, holder: Holder, stamp_us: int) -> list[tuple[int, Retry]]:
+        """Return the next suspects. Those that run beside others wait for their tenant's concurrency."""
+        return [
+            (offset, row)
+            for offset, row in super().due_suspects(holder, stamp_us)
+            if row.width <= 1 or self.limits.has_place(tenant_of_queue(row.queue_id) or row.tenant)
+        ]
+
     def pick_retry(
         self, find: Find, holder: Holder, lease: int, stamp_us: int, rivals: Sequence[Flow]
     ) -> tuple[int, Columns] | None:
@@ -377,11 +386,13 @@ class FairFlow(KeyedFlow):
             row.tenant = ended.tenant
         super().fail(ended)
 
-    def result(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
+    def result(
+        self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0, width: int = 0
+    ) -> None:
         """Update a record's retry row from the log, and drop the cached ``_queues_ahead`` if affected."""
         if offset >= self.cursor:
             self._ahead = None
-        super().result(offset, attempts, state, due_us, queue_id)
+        super().result(offset, attempts, state, due_us, queue_id, width)
 
     def _give_again(self, ended: Lease) -> None:
         """Queue a released record without a key for its tenant, which the lease names: nothing is read."""

@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, Refused, in_delivery_order, missing
 from holdfast.cluster.delivery.partition.outcomes import Charged, Nacked, Outcome, expired
+from holdfast.cluster.delivery.partition.retrying import Retry
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
@@ -210,13 +211,12 @@ class Flow(FlowRows):
         """
         kept: list[Range] = []
         self.rewritten_at = 0  # The claims may be of records that were removed since.
-        holder.lost_below[self.key] = self.lost_below
         if before is not None:
             for first, end in ranges:
                 for it in self.leases.take(before, 0, first, end):
                     self.leases.restore(it._replace(holder=holder, lease=0))
                     kept.append((it.first, it.end))
-                    holder.alone = holder.alone or before.alone
+                    holder.alone, holder.is_isolated = before.alone, before.is_isolated
         for offset, queue_id in new.items():
             row = self.retrying.get(offset)
             if self.leases.at(offset) is not None or (row is not None and not row.is_due(stamp_us)):
@@ -225,7 +225,7 @@ class Flow(FlowRows):
             if self._may_hold(it):
                 self.leases.restore(it)
                 self.seen = max(self.seen, offset + 1)
-                holder.alone = holder.alone or (row is not None and row.state == State.SUSPECT)
+                holder.alone |= row is not None and row.state == State.SUSPECT and row.width <= 1
                 kept.append((offset, offset + 1))
         return sorted(kept)
 
@@ -322,9 +322,9 @@ class Flow(FlowRows):
     def suspected(self, holder: Holder) -> list[Lease]:
         """Return the leases that ``holder`` may have begun: those of records first in their queues."""
 
-    @abstractmethod
-    def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """Return the offset of a suspect that ``holder`` may be sent now, or None."""
+    def due_suspects(self, holder: Holder, stamp_us: int) -> list[tuple[int, Retry]]:
+        """Return the next suspect of each width that ``holder`` may be sent now, with its row."""
+        return self.retrying.due_suspects(stamp_us)
 
     @abstractmethod
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:

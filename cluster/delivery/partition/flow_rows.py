@@ -14,6 +14,7 @@ This half of a flow takes stored rows and results of the log; ``flow.py`` takes 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from bisect import bisect_right
 from collections.abc import Collection, Iterable, Sequence
 
 from holdfast.cluster.delivery.log.group_rows import Restart
@@ -49,8 +50,8 @@ class FlowRows(ABC):
         self.fence = 0
         #: The group's last seek. A redriven copy is skipped if that seek rereads its original.
         self.restart = Restart()
-        #: Records below this offset may have been with a member that died or fell silent; see ``blame``.
-        self.lost_below = 0
+        #: The records of members that died or fell silent: the first offset and the end of each range.
+        self.lost: tuple[int, ...] = ()
         #: The floor the log holds, which lags behind ``window.floor``; the group sets it from results.
         self.durable = 0
         self.window = Settled()
@@ -131,7 +132,7 @@ class FlowRows(ABC):
                 self.unfail(offset)
         for offset, row in stored.items():
             if offset not in self.window and offset not in charged:
-                self.result(offset, row.attempts, row.state, row.due_us, row.lane)
+                self.result(offset, row.attempts, row.state, row.due_us, row.lane, row.width)
 
     def seek(self, floor: int) -> None:
         """Move the flow to a new position: forget acks and retries, and void all leases.
@@ -142,7 +143,7 @@ class FlowRows(ABC):
         self.window.load(floor, ())
         self.retrying.load(())
         self.cursor = self.seen = self.judged = self._passed = floor
-        self.rewritten_at = self.lost_below = 0
+        self.rewritten_at, self.lost = 0, ()
         self.at_end = False
         self._dying.clear()
         self._extended.clear()
@@ -163,9 +164,32 @@ class FlowRows(ABC):
         """Note that records were appended to the partition."""
         self.at_end = False
 
+    # -- lost records -------------------------------------------------------
+
+    @property
+    def lost_below(self) -> int:
+        """Return the offset after the last record whose member died or fell silent, or 0."""
+        return self.lost[-1] if self.lost else 0
+
+    def was_lost(self, offset: int) -> bool:
+        """Tell whether a member has died or fallen silent with an unsettled record."""
+        return bisect_right(self.lost, offset) % 2 == 1
+
+    def add_lost(self, ranges: Iterable[Range]) -> None:
+        """Add to the lost records. Ranges are joined across settled records, so that few are stored."""
+        lost: list[int] = []
+        for first, end in sorted([*ranges, *zip(self.lost[::2], self.lost[1::2], strict=True)]):
+            if lost and first <= self.window.next_open(lost[-1]):
+                lost[-1] = max(lost[-1], end)
+            elif self.window.next_open(first) < end:
+                lost += (first, end)
+        self.lost = tuple(lost)
+
     # -- outcomes of proposals ----------------------------------------------
 
-    def result(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
+    def result(
+        self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0, width: int = 0
+    ) -> None:
         """Update a charged record's retry row from the log; use ``settled_in_log`` if the row is gone.
 
         Args:
@@ -174,7 +198,7 @@ class FlowRows(ABC):
         if offset in self.window:
             self._forget_row(offset)
             return
-        self.retrying.put(offset, attempts, state, due_us, queue_id)
+        self.retrying.put(offset, attempts, state, due_us, queue_id, width)
         self.seen = max(self.seen, offset + 1)
         self._arm(offset)
 
@@ -204,7 +228,7 @@ class FlowRows(ABC):
         """Undo a charge that will not be stored, restoring the record's earlier state and due time."""
         row = self.retrying.get(offset)
         if row is not None and row.stored:
-            self.result(offset, row.attempts, row.state, row.due_us)
+            self.result(offset, row.attempts, row.state, row.due_us, width=row.width)
         else:
             self.unfail(offset)
 

@@ -302,10 +302,6 @@ class KeyedFlow(Flow):
         queue = self.key_queues.queues.get(it.queue_id)
         return not (queue and queue[0] < it.first) and super()._goes_round(it)
 
-    def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """Return the earliest suspect that is due, or None; any member may take it."""
-        return self.retrying.next_suspect(stamp_us)
-
     def _again(self, ended: list[Lease]) -> None:
         for it in ended:
             if self._is_ghost(it):

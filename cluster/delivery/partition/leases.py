@@ -14,7 +14,6 @@ from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol
 
-from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range, count
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.cluster.delivery.partition.load import Load
@@ -75,6 +74,8 @@ class Holder:
     settles_whole: bool = False
     #: The member may be sent several records of a key in one delivery.
     key_runs: bool = False
+    #: The member would pause other handlers of its process to isolate a suspect.
+    shares_process: bool = False
     #: The member's stream has ended, or wants no more records.
     gone: bool = False
     #: If set, this holder is a transaction of that member, and only its outcome ends its leases.
@@ -88,8 +89,8 @@ class Holder:
     turn: int = 0
     #: The member is handling a suspect, and gets no other record.
     alone: bool = False
-    #: For each flow, its ``lost_below`` as of the member's last fetch.
-    lost_below: dict[PartitionKey, int] = field(default_factory=dict)
+    #: The member was told to run that suspect alone in its whole process.
+    is_isolated: bool = True
     #: A batch waits for more credits until this time; fetch again then.
     linger_until: float | None = None
     #: The start times of the leases, which are used to enforce ``max_lease_ms``.

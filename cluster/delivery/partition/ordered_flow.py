@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RunLeases
 from holdfast.cluster.delivery.partition.outcomes import Nacked, Run, Single
+from holdfast.cluster.delivery.partition.retrying import Retry
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.cluster.group_definition import Definition
 from holdfast.storage.retries import State
@@ -152,15 +153,12 @@ class OrderedFlow(Flow):
                 return [it._replace(first=offset, end=offset + 1)]
         return []
 
-    def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """Return the offset at the cursor if its record is a suspect that is due, or None."""
-        if not len(self.retrying):
-            return None
-        front = self.front(holder, stamp_us)
-        if not isinstance(front, Single):
-            return None
+    def due_suspects(self, holder: Holder, stamp_us: int) -> list[tuple[int, Retry]]:
+        """Return the record at the cursor if it is a suspect that is due."""
+        if not (len(self.retrying) and isinstance(front := self.front(holder, stamp_us), Single)):
+            return []
         row = self.retrying.get(front.offset)
-        return front.offset if row is not None and row.state == State.SUSPECT else None
+        return [(front.offset, row)] if row is not None and row.state == State.SUSPECT else []
 
     def retry_due_us(self, stamp_us: int) -> int:
         return self.due_us(self.retrying.next_from(self.cursor))
@@ -170,11 +168,7 @@ class OrderedFlow(Flow):
 
     def _next_retry(self, holder: Holder, stamp_us: int) -> int | None:
         front = self.front(holder, stamp_us)
-        return (
-            front.offset
-            if isinstance(front, Single) and self.next_suspect(holder, stamp_us) is None
-            else None
-        )
+        return front.offset if isinstance(front, Single) and not self.due_suspects(holder, stamp_us) else None
 
     def next_due_us(self) -> int | None:
         """Return when the record at the cursor or a parked one is next due; no other retry can go first."""

@@ -30,6 +30,8 @@ class Retry(msgspec.Struct):
     armed: bool = False
     #: The record's tenant, in groups with tenants.
     tenant: int = 0
+    #: A member may hold a suspect among this many; see ``group/blame.py``.
+    width: int = 0
 
     @property
     def parked(self) -> bool:
@@ -56,7 +58,7 @@ class Retrying:
         self._rows: dict[int, Retry] = {}
         self._offsets: list[int] = []  # The keys of `_rows` are kept sorted here.
         self._armed: list[tuple[int, int]] = []  # Each heap holds (due time, offset).
-        self._suspects: list[tuple[int, int]] = []
+        self._suspects: dict[int, list[tuple[int, int]]] = {}  # Each width has a heap.
         self._parks: list[tuple[int, int]] = []
 
     def __len__(self) -> int:
@@ -88,10 +90,11 @@ class Retrying:
     def load(self, rows: Iterable[tuple[int, RetryRow]]) -> None:
         """Replace all rows with the stored ones."""
         self._rows = {
-            offset: Retry(row.attempts, row.state, row.due_us, row.lane) for offset, row in sorted(rows)
+            offset: Retry(row.attempts, row.state, row.due_us, row.lane, width=row.width)
+            for offset, row in sorted(rows)
         }
         self._offsets = list(self._rows)
-        self._armed, self._suspects = [], []
+        self._armed, self._suspects = [], {}
         self._parks = [(row.due_us, at) for at, row in self._rows.items() if row.state == State.PARKED]
         heapify(self._parks)
 
@@ -104,14 +107,16 @@ class Retrying:
         row.charged = True
         row.armed = False
 
-    def put(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
+    def put(
+        self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0, width: int = 0
+    ) -> None:
         """Set a record's row to the stored values, and disarm it; ``queue_id`` 0 keeps the known id."""
         row = self._rows.get(offset)
         if row is None:
-            self._rows[offset] = Retry(attempts, state, due_us, queue_id)
+            self._rows[offset] = Retry(attempts, state, due_us, queue_id, width=width)
             insort(self._offsets, offset)
         else:
-            row.attempts, row.state, row.due_us = attempts, state, due_us
+            row.attempts, row.state, row.due_us, row.width = attempts, state, due_us, width
             row.queue_id = queue_id or row.queue_id
             row.stored = True
             row.charged = row.armed = False
@@ -151,7 +156,8 @@ class Retrying:
         if row.armed or row.charged or row.parked or self.exhausted(offset):
             return
         row.armed = True
-        self._push(self._suspects if row.state == State.SUSPECT else self._armed, row.due_us, offset)
+        heap = self._suspects.setdefault(row.width, []) if row.state == State.SUSPECT else self._armed
+        self._push(heap, row.due_us, offset)
 
     def disarm(self, offset: int) -> None:
         """Unschedule a record's retry, because it is leased now or no longer first in its queue."""
@@ -167,9 +173,10 @@ class Retrying:
         """Take the record that ``next_due`` returned off the heap; it stays armed for its tenant's turn."""
         heappop(self._armed)
 
-    def next_suspect(self, stamp_us: int) -> int | None:
-        """Return the earliest armed suspect that is due, or None."""
-        return self._first_due(self._suspects, stamp_us)
+    def due_suspects(self, stamp_us: int) -> list[tuple[int, Retry]]:
+        """Return the earliest armed suspect of each width that is due, with its row."""
+        offsets = [self._first_due(heap, stamp_us) for heap in self._suspects.values()]
+        return [(offset, self._rows[offset]) for offset in offsets if offset is not None]
 
     def over_parks(self, stamp_us: int) -> list[int]:
         """Return the records whose parking time is over: each once, until ``put`` parks it again."""
@@ -183,7 +190,8 @@ class Retrying:
 
     def next_due_us(self) -> int | None:
         """Return when the next armed or parked record is due; None if none ever is."""
-        for heap in (self._armed, self._suspects):
+        heaps = self._armed, *self._suspects.values()
+        for heap in heaps:
             while heap and not self._holds(heap, heap[0]):
                 heappop(heap)
         while self._parks:
@@ -192,7 +200,7 @@ class Retrying:
             if row is not None and self._holds_park(row, due_us):
                 break
             heappop(self._parks)
-        return min((heap[0][0] for heap in (self._armed, self._suspects, self._parks) if heap), default=None)
+        return min((heap[0][0] for heap in (*heaps, self._parks) if heap), default=None)
 
     def _first_due(self, heap: list[tuple[int, int]], stamp_us: int) -> int | None:
         while heap and heap[0][0] <= stamp_us:
@@ -205,7 +213,7 @@ class Retrying:
         row = self._rows.get(entry[1])
         if row is None or not row.armed or row.due_us != entry[0]:
             return False
-        return (heap is self._suspects) == (row.state == State.SUSPECT)
+        return heap is (self._suspects.get(row.width) if row.state == State.SUSPECT else self._armed)
 
     @staticmethod
     def _holds_park(row: Retry, due_us: int) -> bool:

@@ -1,11 +1,17 @@
-"""Shares a member's time between suspects (records that may crash it, and run alone) and other records."""
+"""Shares a member's time between suspects that were lost while they ran alone, and other records."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
+
+from holdfast.cluster.delivery.partition.retrying import Retry
+from holdfast.storage.retries import State
 
 #: These bound the seconds for which other records go first. Quicker suspects follow each other at once.
 _MIN_REST, _MAX_REST = 10.0, 600.0
+#: Until a suspect has failed this often, it goes first, so that a series of kills hits few other records.
+_KILLS = 3
 
 
 @dataclass(slots=True)
@@ -19,7 +25,23 @@ class SuspectTurns:
     _spent: float = 0.0
     _until: float = 0.0
 
-    def rest(self, seconds: float, now: float) -> None:
+    def rest_after_crashes(self, rows: Iterable[Retry | None], stamp_us: int, now: float) -> bool:
+        """Rest for the downtime if one of these records keeps killing members, and tell whether one does.
+
+        Members that live shorter than a rest would never get that record. So its last crash counts only
+        for a while, which each attempt makes four times as long.
+        """
+        downtimes = [
+            seconds
+            for row in rows
+            if row is not None and row.state == State.SUSPECT and not row.width and row.attempts >= _KILLS
+            if (seconds := (stamp_us - row.due_us) / 1_000_000) < _MIN_REST * 4 ** min(row.attempts - 1, 8)
+        ]
+        if downtimes:
+            self._rest(min(downtimes), now)
+        return bool(downtimes)
+
+    def _rest(self, seconds: float, now: float) -> None:
         """Give other records priority for as many seconds as suspects have taken, within the bounds."""
         self._until, self._spent = now + min(max(seconds, _MIN_REST), _MAX_REST), 0.0
 
@@ -28,5 +50,5 @@ class SuspectTurns:
         if self.began is not None:
             self._spent, self.began = self._spent + now - self.began, None
             if self._spent >= _MIN_REST:
-                self.rest(self._spent, now)
+                self._rest(self._spent, now)
         return now < self._until

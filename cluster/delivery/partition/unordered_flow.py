@@ -86,10 +86,6 @@ class UnorderedFlow(Flow):
             it._replace(first=max(it.first, floor)) for it in self.leases.of(holder) if not self._is_ghost(it)
         ]
 
-    def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """Return the earliest suspect that is due, or None; any member may take it."""
-        return self.retrying.next_suspect(stamp_us)
-
     def _again(self, ended: list[Lease]) -> None:
         for it in ended:
             # Records ahead of the cursor, claimed from an earlier stream, are left for the cursor to find.

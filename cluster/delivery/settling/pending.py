@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.errors import HoldfastError
 from holdfast.storage import bits
+from holdfast.storage.flows import MAX_LOST_RANGES
 from holdfast.v1 import log_pb2
 
 
@@ -58,6 +59,8 @@ class Charge:
     #: The filter failed on the record. The charge is never undone, because the record would be delivered.
     by_filter: bool = False
     traceback: str = ""
+    #: The width of a record that becomes a suspect; see ``group/blame.py``.
+    width: int = 0
     #: When the charge first had to wait for room on the disks.
     refused_at: float | None = None
 
@@ -83,7 +86,8 @@ class Portion:
     receipts: list[Receipt] = field(default_factory=list)
     #: The offsets to count under each outcome (tally), as bitmaps by tally and chunk.
     tallies: dict[tuple[log_pb2.Tally, int], int] = field(default_factory=dict)
-    lost_below: int = 0
+    #: The flow's lost records, if they have changed; see ``FlowRows.lost``.
+    lost: tuple[int, ...] = ()
 
     def note(self, receipt: Receipt) -> None:
         """Attach a receipt, unless it is the one attached last."""
@@ -98,7 +102,7 @@ class Portion:
         for chunk, value in other.chunks.items():
             self.chunks[chunk] = self.chunks.get(chunk, 0) | value
         self.receipts += other.receipts
-        self.lost_below = max(self.lost_below, other.lost_below)
+        self.lost = self.lost or other.lost
         for key, value in other.tallies.items():
             self.tallies[key] = self.tallies.get(key, 0) | value
 
@@ -110,7 +114,7 @@ class Portion:
     def take(self, limit: int) -> tuple[Portion, int]:
         """Split off up to ``limit`` runs, and return them with their count; receipts go with the last run."""
         self._drop_covered()
-        taken = Portion(self.floor, lost_below=self.lost_below)
+        taken = Portion(self.floor, lost=self.lost)
         self.floor = None
         runs = 0
         for chunk in sorted(self.chunks):
@@ -146,7 +150,9 @@ class Portion:
         """Write the floor, the runs and the tallies into an operation."""
         if self.floor is not None:
             flow.floor = self.floor
-        flow.lost_below = self.lost_below
+        if self.lost:
+            flow.lost_below = self.lost[-1]
+            flow.lost.extend(self.lost[: 2 * MAX_LOST_RANGES])
         base, runs = runs_of(self.ranges())
         if runs:
             flow.base = base

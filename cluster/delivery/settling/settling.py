@@ -167,9 +167,9 @@ class Settling:
         """Queue a new floor, which settles every offset below it."""
         self._portion(key, now).merge(Portion(floor))
 
-    def lost(self, key: PartitionKey, below: int, now: float) -> None:
-        """Queue the note that a member died or fell silent with records below an offset."""
-        self._portion(key, now).merge(Portion(lost_below=below))
+    def lost(self, key: PartitionKey, lost: tuple[int, ...], now: float) -> None:
+        """Queue the ranges of records with which members have died or fallen silent."""
+        self._portion(key, now).lost = lost
 
     def count_redeliveries(self, cause: str, records: int, now: float) -> None:
         """Queue a number of redeliveries. It is dropped if the outcome of its operation is unknown."""
@@ -483,6 +483,7 @@ def _item(charge: Charge, letter: DeadLetter | None) -> log_pb2.RetryItem:
         error=charge.error,
         traceback=charge.traceback if letter is None else "",
         dead=letter is not None,
+        width=charge.width,
     )
 
 

@@ -75,8 +75,9 @@ class MemberCalls(Calls):
             max_in_flight: the maximum number of delivered records that are not settled, up to 10,000,000.
             prefetch_bytes: the approximate maximum size of prefetched records. None means no limit. It has no
                 effect in an ``at_most_once`` group.
-            concurrency: how many records the program handles at once. If the process dies, up to this many
-                records lose an attempt.
+            concurrency: how many records the program handles at once. ``max_lease`` costs up to this many
+                records an attempt. A crash costs an attempt only of a record that the member held alone: from
+                a record's second loss on, each crash quarters the number of such records that a member gets.
             member_id: 1 to 64 characters of ``[A-Za-z0-9._-]``; the default is random. A member that returns
                 with the same id gets its partitions back. If two members have the same id, the newer one
                 stays.

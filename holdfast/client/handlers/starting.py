@@ -167,6 +167,8 @@ class Starter:
             logger.info("group %s: starting %s on %s", options.group, handler.name, ", ".join(options.topics))
             for note in overruled_options(handler, peers):
                 event_log.warn_once(note)
+        process = self.process()
+        member.link.core.hello.is_only_handler = len(beside) <= 1 and not process.runners
         runner = self.make_runner(
             handler,
             member,
@@ -175,7 +177,7 @@ class Starter:
             join_replay=join_replay if handler.for_replays else None,
             live=live,
             scope=self.scope,
-            process=self.process(),
+            process=process,
         )
         return runner
 

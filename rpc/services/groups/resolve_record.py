@@ -34,7 +34,7 @@ from holdfast.rpc.services.groups.find_record import holding_member
 from holdfast.rpc.services.groups.retries import find_place, stored_group
 from holdfast.storage import flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.port import Reader
-from holdfast.storage.retries import RetryRow, State
+from holdfast.storage.retries import RetryRow
 from holdfast.text.places import format_place
 from holdfast.v1 import groups_pb2, log_pb2
 
@@ -136,8 +136,7 @@ class ResolveRecordService(Service):
                 flow.runs.extend((0, 1))
             elif request.resolution == groups_pb2.RESOLUTION_DEAD_LETTER:
                 self._add_letter(reader, plan, place, row)
-            elif row is not None and not member and row.state != State.SUSPECT:
-                # A suspect is due already, and must still be delivered alone.
+            elif row is not None and not member:
                 flow.retries.add(offset=offset, cause=log_pb2.RETRY_CAUSE_LET_GO)
             return plan
 

@@ -41,12 +41,12 @@ def crash(*offsets: int, **options: object) -> list[Event]:
     return [group("none", **options), *log("ab"), joined("a1"), joined("b1"), *began, over("a1", 3)]
 
 
-def crashes(count: int) -> list[Event]:
+def crashes(count: int, at_once: int = 1) -> list[Event]:
     """The first record kills so many members, and has one attempt."""
     events: list[Event] = [group("none", max_attempts=1), *log("a"), LEVEL_7]
-    for at, name in enumerate("abcd"[:count], 1):
+    for at, name in enumerate("abcdef"[:count], 1):
         events += [joined(f"{name}1", 3 * at), handed(0, 3 * at + 0.5, f"{name}1")]
-        events += [Killed(name, "g", ("t", 0, 0), 3 * at + 1), over(f"{name}1", 3 * at + 1)]
+        events += [Killed(name, "g", ("t", 0, 0), 3 * at + 1, at_once), over(f"{name}1", 3 * at + 1)]
     return events
 
 
@@ -66,7 +66,8 @@ BROKEN: dict[str, Broken] = {
         "before it became a dead letter",
         [*crash(0, max_attempts=1, dead_letter="dead"), letter(1, 0, attempts=1), LEVEL_7],
     ),
-    "a record goes on killing": ("killer-unstopped", "has killed 4 members", crashes(4)),
+    "a record goes on killing": ("killer-unstopped", "have killed 4 members", crashes(4)),
+    "a search takes too long": ("killer-unstopped", "each may kill 4", crashes(5, at_once=16)),
 }
 
 ALLOWED: dict[str, list[Event]] = {
@@ -78,6 +79,7 @@ ALLOWED: dict[str, list[Event]] = {
     "a record that ran alone loses an attempt": [*crash(1), handed(1, 5, "b1", attempt=2), LEVEL_7],
     "a neighbour loses an attempt before level 7": [*crash(0, 1), handed(1, 5, "b1", attempt=2)],
     "a record kills two members more than it has attempts": crashes(3),
+    "a search among 17 records takes two crashes more": crashes(5, at_once=17),
 }
 
 

@@ -199,8 +199,8 @@ def test_the_model_sees_retries_letters_and_losses() -> None:
         model = Model(seed, KEY)
         for _ in range(200):
             model.turn()
-        for n in range(PARTITIONS):
-            seen.update(row.state.name for row in model.world.retries("t", n).values())
+            for n in range(PARTITIONS):
+                seen.update(row.state.name for row in model.world.retries("t", n).values())
         model.finish()
         seen["letters"] += len(model.letters())
         seen["fences"] += sum(

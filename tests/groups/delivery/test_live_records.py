@@ -644,7 +644,7 @@ def a_paused(client: Client) -> list[bus_pb2.Paused]:
 # -- who is charged ---------------------------------------------------------
 
 
-def test_records_that_were_lost_twice_travel_alone() -> None:
+def test_records_that_were_lost_twice_go_first() -> None:
     world, a = dying(attempts=2, start={"concurrency": 2, "credits": 3})
     world.publish("t", 0, *(b"%d" % n for n in range(10)))
     world.run()
@@ -662,16 +662,9 @@ def test_records_that_were_lost_twice_travel_alone() -> None:
         1: (0, 1, State.SUSPECT),
     }
     assert b.session is not None
-    # What may have killed it travels alone. Only a member that is new takes the other records first.
-    b.session.holder.suspect_turns.is_new = False
     world.leader.credit(b.session, 100)
     world.run()
-    assert b.seen == [("t", 0, 0)]
-    b.ack(("t", 0, 0))
-    world.settle_down()
-    assert b.seen == [("t", 0, 0), ("t", 0, 1)]
-    b.ack(("t", 0, 1))
-    world.settle_down()
+    assert b.seen[:2] == [A, B]
     assert len(b.seen) == 9
     assert set(b.attempts.values()) == {0}
 

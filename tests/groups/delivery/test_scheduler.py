@@ -218,10 +218,6 @@ def test_what_was_due_before_the_leader_began_is_found_by_whoever_asks(
     w.log.apply(Op(0, ranges=[(1, 2)]), w.stamp_us)
     w.group.open(w.log, 0)  # another leader
     b = w.member("b")
-    if cause == log_pb2.RETRY_CAUSE_LOST:
-        fetched = w.fetched(b)
-        assert fetched is not None, "it is to ask again"
-        assert not fetched.records
     assert w.offsets(b) == [0]
     assert w.fetched(b) is None
 
@@ -511,7 +507,7 @@ def test_the_first_records_of_the_dead_are_charged_the_others_not() -> None:
     c = w.member("c", concurrency=2)
     b.suspect_turns.is_new = c.suspect_turns.is_new = False  # They were members before the death.
     assert w.offsets(b) == [1], "alone"
-    assert w.group.aside is b
+    assert w.group.search.aside is b
     assert w.offsets(b) == []
     assert w.offsets(c) == [3, 4], "others work on"
     w.flow.settle(b, 0, [(1, 2)])
@@ -519,7 +515,7 @@ def test_the_first_records_of_the_dead_are_charged_the_others_not() -> None:
     w.flow.settle(b, 0, [(2, 3)])
     w.append(b"new")
     assert w.offsets(b) == [5]
-    assert w.group.aside is None
+    assert w.group.search.aside is None
 
 
 def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
@@ -536,7 +532,7 @@ def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
     w.apply(w.flow.drop_member(a, {0}), log_pb2.RETRY_CAUSE_LOST)
     b.credits = c.credits = 5
     assert w.offsets(b) == []
-    assert w.group.aside is b
+    assert w.group.search.aside is b
     assert w.offsets(c) == [5, 6, 7]
     w.flow.settle(b, 0, [(1, 3)])
     assert w.offsets(b) == []
@@ -547,7 +543,7 @@ def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
     w.apply(w.flow.drop_member(b, {0}), log_pb2.RETRY_CAUSE_LOST)
     w.flow.settle(c, 0, [(4, 8)])
     assert w.offsets(c) == [0]
-    assert w.group.aside is c
+    assert w.group.search.aside is c
 
 
 def test_an_idle_member_relieves_the_one_that_is_set_aside() -> None:

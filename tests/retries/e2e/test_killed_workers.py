@@ -54,6 +54,6 @@ def test_only_the_killer_becomes_a_dead_letter(tmp_path, release):
         crashes = 0
         while subprocess.run(command, env=environment, timeout=90, check=False).returncode:
             crashes += 1
-            assert crashes <= 3
+            assert crashes <= (3 if release else 4)
         assert [letter.value for letter in bus.dead_letters("dead")] == [b"30"]
         assert bus.group("thumbs").redeliveries["death"] >= 2

@@ -1,0 +1,120 @@
+"""Chooses the suspects that a member is sent next; ``group/blame.py`` says how records become suspects.
+
+The narrowest suspects go first, because a record that kills members was part of every loss. So once a suspect
+has been settled, the wider suspects of earlier losses are probably healthy, and their width no longer counts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from heapq import heapify, heappop, heappush
+from typing import NamedTuple
+
+from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
+from holdfast.cluster.delivery.partition.retrying import Retry
+
+#: The width of a suspect that is probably healthy.
+_UNLIMITED = 1 << 62
+
+
+class Suspect(NamedTuple):
+    """Describes a suspect that is due. The order of the fields is the order of delivery."""
+
+    width: int
+    due_us: int
+    key: PartitionKey
+    offset: int
+    flow: Flow
+
+
+class Search:
+    """Tracks the suspects that a group's members hold, and those that they have settled.
+
+    Attributes:
+        aside: the member that is reserved for suspects that run alone.
+    """
+
+    def __init__(self) -> None:
+        self.aside: Holder | None = None
+        #: Each member's suspects of a limited width, with the times at which they were sent.
+        self._held: dict[Holder, list[tuple[Suspect, int]]] = {}
+        #: For each width, when the last suspect was sent that a member has then settled.
+        self._passed: dict[int, int] = {}
+
+    def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:
+        """Note that a member is sent a suspect."""
+        if suspect.width < _UNLIMITED:
+            self._held.setdefault(holder, []).append((suspect, stamp_us))
+        if suspect.width <= 1:
+            holder.alone, holder.is_isolated = True, not (suspect.width and holder.shares_process)
+        if not suspect.width:
+            holder.suspect_turns.began = now
+
+    def review(self, holder: Holder) -> bool:
+        """Forget the suspects that a member no longer holds, and tell whether it holds others."""
+        for it, sent_us in self._held.pop(holder, ()):
+            if it.offset in it.flow.window:
+                self._passed[it.width] = max(sent_us, self._passed.get(it.width, 0))
+            elif it.flow.is_with(holder, it.offset) and not holder.gone:
+                self._held.setdefault(holder, []).append((it, sent_us))
+        return holder in self._held
+
+    def next_of(self, flow: Flow, holder: Holder, stamp_us: int, least: int) -> Suspect | None:
+        """Return a flow's next suspect that has at least this width."""
+        due = flow.due_suspects(holder, stamp_us)
+        found = (Suspect(self._width(row), row.due_us, flow.key, offset, flow) for offset, row in due)
+        return min((it for it in found if it.width >= least), default=None)
+
+    def alone(self, flows: Sequence[Flow], holder: Holder, stamp_us: int, least: int) -> list[Suspect]:
+        """Return the flows' next suspects that run alone. Those that were never lost alone go first."""
+        found = (self.next_of(flow, holder, stamp_us, width) for flow in flows for width in range(least, 2))
+        return sorted({it for it in found if it and it.width <= 1}, key=lambda it: (not it.width, it))
+
+    def together(self, flows: Sequence[Flow], holder: Holder, stamp_us: int) -> Iterator[Suspect]:
+        """Yield the suspects that a member may hold beside others; the caller leases each before the next."""
+        held = [it for it, _ in self._held.get(holder, ())]
+        count, most = len(held), min((it.width for it in held), default=_UNLIMITED)
+        of_flow, batch = Counter(it.key for it in held), holder.concurrency // holder.share.calls
+        heap = [it for flow in flows if (it := self.next_of(flow, holder, stamp_us, 2))]
+        heapify(heap)
+        while heap and count < min(most, heap[0].width):
+            it = heappop(heap)
+            # A handler has one call for each ordered partition, so further suspects would only wait there.
+            is_serial = isinstance(it.flow, OrderedFlow) and holder.share.is_handler
+            if is_serial and it.width < _UNLIMITED and of_flow[it.key] >= batch:
+                continue
+            yield it
+            count, most = count + 1, min(most, it.width)
+            of_flow[it.key] += 1
+            if (following := self.next_of(it.flow, holder, stamp_us, 2)) and following != it:
+                heappush(heap, following)
+
+    def stands_aside(self, holder: Holder, suspects: Sequence[Suspect]) -> bool:
+        """Tell whether a member is reserved for one of these suspects, and reserve it if no other is.
+
+        A reserved member is sent nothing until it has no records in flight. An idle member may replace it.
+        """
+        aside = self.aside
+        if not suspects:
+            self.aside = None if aside is holder else aside
+        elif isinstance(suspects[0].flow, OrderedFlow):
+            return True  # Only the partition's owner can take the suspect.
+        elif aside is None or aside.gone:
+            self.aside = holder
+        elif aside.alone and aside.in_flight:
+            # Records that were lost alone may be killers, so only one member at a time risks them.
+            self.aside = holder if suspects[0].width else aside
+        elif not holder.in_flight if aside.in_flight else aside.credits <= 0:
+            self.aside = holder
+        return self.aside is holder
+
+    def _width(self, row: Retry) -> int:
+        """Return a suspect's width, in view of the suspects that were settled since its loss."""
+        passed = min((width for width, at in self._passed.items() if at >= row.due_us), default=_UNLIMITED)
+        if not (row.width or passed):
+            return 1  # A pause of the process that showed no killer is not repeated for the other records.
+        return _UNLIMITED if passed < row.width else row.width
