@@ -71,13 +71,13 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     else:
         stuck, routes, replays, tokens, archive = await asyncio.gather(
-            checks.stuck(_suspects(behind, failing, limit), now),
+            checks.stuck(_troubled(behind, failing, limit), now),
             checks.listed(bus.routes(timeout=timeout)),
             checks.listed(checks.replays(health.info.level)),
             checks.listed(checks.tokens()),
             checks.listed(checks.archive(health.info.level)),
         )
-        asked = (checks.listed(checks.outage(group)) for group in _suspects(behind, failing, limit))
+        asked = (checks.listed(checks.outage(group)) for group in _troubled(behind, failing, limit))
         outages = [finding for each in await asyncio.gather(*asked) for finding in each]
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
@@ -142,7 +142,7 @@ class _Checks:
         return {group: record for group, records in pairs for record in records if _needs_person(record, now)}
 
     async def outage(self, group: str) -> list[Finding]:
-        """Return a finding if most calls of a group fail, a breaker is open, or all members have paused."""
+        """Return a finding if most calls of a group fail, members have paused, or it has suspects."""
         try:
             async with self._turn:
                 found = await self._bus.diagnose_group(group, timeout=self._timeout)
@@ -150,7 +150,7 @@ class _Checks:
             return []  # The reasons are those in `stuck`.
         is_paused = found.bottleneck == "resting" and found.paused_members
         if not (found.failing_share or is_paused or (found.open_breakers and found.bottleneck != "none")):
-            return []
+            return [findings.of_suspects(found)] if found.suspects else []
         title, advice = (
             f"In group {group}, {found.in_words()}",
             "Check the handler and the services it calls.",
@@ -185,7 +185,7 @@ class _Checks:
         return [Finding("unseen", "warn", title, advice, ("cluster", "access"), allow)]
 
 
-def _suspects(behind: Summary | HoldfastError, failing: Summary | HoldfastError, limit: int) -> list[str]:
+def _troubled(behind: Summary | HoldfastError, failing: Summary | HoldfastError, limit: int) -> list[str]:
     """Return the groups that may have a stuck record."""
     if isinstance(behind, HoldfastError) or isinstance(failing, HoldfastError):
         return []
@@ -197,4 +197,6 @@ def _needs_person(record: StuckRecord, now: datetime) -> bool:
     retry = record.retry
     if retry is not None and (retry.due_at is None or retry.attempts >= 3):
         return True
-    return now - record.since >= _STUCK_AFTER
+    # A record that has only been lost is a suspect, which the group's diagnosis reports.
+    is_suspect = retry is not None and retry.losses and not retry.attempts
+    return not is_suspect and now - record.since >= _STUCK_AFTER

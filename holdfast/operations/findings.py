@@ -12,6 +12,7 @@ from typing import Literal
 from holdfast import (
     Activity,
     ClusterHealth,
+    GroupDiagnosis,
     GroupInfo,
     ReplayInfo,
     RouteInfo,
@@ -196,6 +197,14 @@ def of_vacuum(health: ClusterHealth) -> Iterator[Finding]:
         yield Finding(
             "vacuum", "warn", f"The files of {names} may still hold erased records", advice, command=vacuum
         )
+
+
+def of_suspects(found: GroupDiagnosis) -> Finding:
+    """Return the finding about a group that checks records after crashes."""
+    title = f"In group {found.group}, {found.suspects_in_words()}"
+    advice = "The check ends by itself. Find out why the workers ended, such as a memory limit or a deploy."
+    retries = command("group retries", found.group)
+    return Finding("suspects", "warn", title, advice, ("groups", found.group), retries)
 
 
 def of_groups(

@@ -36,6 +36,20 @@ async def check_outcome(bus, action):
         await bus.dead_letter_record("g", FIRST)
 
 
+@pytest.mark.slow
+async def test_callers_that_come_once_get_their_suspects_and_a_retry_clears_one(test, bus):
+    await define(bus, ordering="none", ack_timeout=5)
+    await bus.publish_many("t", range(7))
+    for _ in range(2):
+        assert len(await bus.receive("g", 100)) == 8
+        await test.advance(10)
+    assert "8 records are being checked after crashes" in (await bus.diagnose_group("g")).in_words()
+    await bus.retry_record("g", FIRST)
+    assert (await bus.diagnose_group("g")).suspects == 7
+    await bus.publish("t", b"new")
+    assert [it.record.offset for it in await bus.receive("g", 100)] == [1, 2]
+
+
 @pytest.mark.quick
 @orderings
 @pytest.mark.parametrize("action", ["discard", "dead_letter"])

@@ -23,7 +23,7 @@ def retry(
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
 ) -> None:
-    """Retry a waiting or parked record now."""
+    """Retry a waiting or parked record now, or clear a suspect."""
     from holdfast.cli.framework.session import with_client
 
     at = record_place(place, "PLACE")

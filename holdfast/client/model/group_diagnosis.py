@@ -58,6 +58,7 @@ class GroupDiagnosis:
             If no error prevails, it lists them, as in "KeyError or ValueError".
         paused_members: the members that have paused delivery, for example because their breaker is open.
         open_breakers: the paused members that report an open breaker, as workers do from release 0.6 on.
+        suspects: the records that are being checked, because two or more workers crashed with them.
     """
 
     group: str
@@ -76,6 +77,7 @@ class GroupDiagnosis:
     error: str = ""
     paused_members: int = 0
     open_breakers: int = 0
+    suspects: int = 0
 
     @property
     def more_workers_help(self) -> bool:
@@ -92,13 +94,22 @@ class GroupDiagnosis:
         if self.failing_share or self.bottleneck == "failing" or has_failed:
             return _failures(self)
         cause = _cause(self, definition)
+        if self.suspects and self.bottleneck in ("none", "record", "delivery"):
+            return f"{self.suspects_in_words()}, so fewer records run at once"
         if self.bottleneck in ("none", "no members"):
-            return cause
+            return f"{cause}; {self.suspects_in_words()}" if self.suspects else cause
         if self.bottleneck == "workers":
             cause = f"more workers would help: {cause}"
         elif self.bottleneck != "unknown":
             cause = f"more workers would not help: {cause}"
-        return cause + (_pauses(self) if self.open_breakers else "") + _pace(self)
+        # While suspects are being checked, the present pace says nothing about the time that is left.
+        pace = f"; {self.suspects_in_words()}" if self.suspects else _pace(self)
+        return cause + (_pauses(self) if self.open_breakers else "") + pace
+
+    def suspects_in_words(self) -> str:
+        """Say how many records are being checked after crashes."""
+        verb = "is" if self.suspects == 1 else "are"
+        return f"{counted(self.suspects, 'record')} {verb} being checked after crashes of workers"
 
 
 _BOTTLENECKS: dict[int, Bottleneck] = {
@@ -135,6 +146,7 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         error=message.error,
         paused_members=message.paused_members,
         open_breakers=message.open_breakers,
+        suspects=message.suspects,
     )
 
 

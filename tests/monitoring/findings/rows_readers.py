@@ -64,6 +64,21 @@ async def a_handler_that_always_fails(scene):
     scene.skip(360)
 
 
+@row("suspects")
+async def two_members_that_die(scene):
+    bus = await group(scene, 8, ordering="key")
+    for _ in range(2):
+        member = bus.join("billing")
+        records = aiter(member)
+        for _ in range(8):
+            await anext(records)
+        await member.link.stop()
+    await eventually(lambda: bus.retries("billing"))
+    scene.skip(60)
+    assert "8 records are being checked after crashes" in (yield).title
+    await handle(bus)
+
+
 @row("near_pause")
 async def records_that_wait_for_retries(scene):
     retry = Retry(initial=20, maximum=20)
