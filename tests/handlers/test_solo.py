@@ -154,9 +154,21 @@ async def test_long_calls_neither_stop_the_process_nor_starve_the_suspect(worker
     await worker.advance(1)
     quick.deliver(record(0))
     await worker.advance(10 * PATIENCE)
-    assert worker.began[0] == PATIENCE
+    assert worker.began[0] == 1
     assert (worker.began[100], worker.company[100]) == (3.5 * PATIENCE, set())
     assert "has to run alone, but other calls did not end within 10 s" in caplog.text
+
+
+async def test_a_quick_handler_works_while_a_suspect_waits_for_a_slow_one(worker):
+    slow, quick, other = worker.add(8), worker.add(0.75), worker.add(1)
+    slow.deliver(record(50), record(51))
+    await worker.advance()
+    other.deliver(suspect(100))
+    await worker.advance(1.5)
+    quick.deliver(*map(record, range(20)))
+    await worker.advance(8)
+    assert (worker.began[100], worker.company[100]) == (8.25, set())
+    assert worker.began[8] == 7.5
 
 
 async def test_a_suspect_that_is_taken_back_frees_the_process(worker):

@@ -24,6 +24,8 @@ logger = logging.getLogger(__name__)
 
 #: The seconds that a suspect waits for the leader's answer, and at first for running calls.
 PATIENCE = 10.0
+#: A handler whose calls end within this many seconds works on while a suspect waits for slower handlers.
+_QUICK = 1.0
 
 
 class Process:
@@ -32,6 +34,7 @@ class Process:
     Attributes:
         line: the runners that have a suspect. The first one has the turn.
         is_held: no call may begin, except that of the suspect whose turn it is.
+        exempt: the runners that may begin calls all the same, because the suspect still waits for others.
         working: the runners that may still have running calls, while the process is held.
     """
 
@@ -44,12 +47,20 @@ class Process:
         self.runners: list[Solo] = []
         self.line: list[Solo] = []
         self.working: set[Solo] = set()
+        self.exempt: set[Solo] = set()
         self.is_held = False
 
     def hold(self, *, is_held: bool) -> None:
         """Stop or resume the calls of all runners."""
         with self.lock:
             self.is_held, self.working = is_held, set(self.runners if is_held else ())
+            self.exempt = set()
+        self.wake()
+
+    def resume_idle(self) -> None:
+        """Let the runners whose calls have ended work on until the next ``hold``."""
+        with self.lock:
+            self.exempt = set(self.runners) - self.working - set(self.line[:1])
         self.wake()
 
     def wake(self) -> None:
@@ -110,7 +121,8 @@ class Solo:
     def follow(self) -> None:
         """Pause or resume the runner, as the process says."""
         self._changed.set()
-        self._do(self.core.hold(self._timers.time(), is_held=self.process.is_held))
+        is_held = self.process.is_held and self not in self.process.exempt
+        self._do(self.core.hold(self._timers.time(), is_held=is_held))
 
     def look(self) -> None:
         """Act on a change of the core: report that its calls have ended, or line up for its suspect."""
@@ -146,7 +158,7 @@ class Solo:
     async def _run_alone(self, patience: float) -> bool:
         """Run the suspect once all calls have ended; return False if they do not end in time."""
         core = self.core
-        is_idle = await self._until(lambda: not self.process.working or core.suspect is None, patience)
+        is_idle = await self._wait_for_others(patience)
         if (job := core.suspect) is None:
             return True
         if not is_idle:
@@ -164,6 +176,20 @@ class Solo:
         # Until the leader has the outcome, it would blame this record for a crash in any other call.
         await self._is_confirmed()
         return True
+
+    async def _wait_for_others(self, patience: float) -> bool:
+        """Wait until no call of the process runs, and tell whether that happened in time."""
+
+        def is_idle() -> bool:
+            return not self.process.working or self.core.suspect is None
+
+        if await self._until(is_idle, _QUICK):
+            return True
+        self.process.resume_idle()
+        if not await self._until(is_idle, patience - _QUICK):
+            return False
+        self.process.hold(is_held=True)
+        return await self._until(is_idle, patience)
 
     async def _wait_for_call(self, job: Job) -> None:
         """Wait until a suspect's call ends, or its lease does, after which no crash is charged to it."""
