@@ -63,7 +63,6 @@ class Planned(NamedTuple):
 
 
 class _Group(NamedTuple):
-    generation: int
     definition: Definition
     condition: Condition | None
 
@@ -118,7 +117,7 @@ class Redrive:
             raise _unread(f"{who} fails on the record" + (f" ({error})" if quotes else "")) from None
         if not self._force:
             self._check_target(planned)
-            self._check_history(found.letter, planned.target.name)
+            _check_history(found.letter)
         self._check_schema(reader, planned, evaluator, quotes=quotes)
         return planned
 
@@ -179,7 +178,7 @@ class Redrive:
             row = groups.read(reader, name) if name else None
             definition = (row and definition_of(row)) or Definition()
             condition = Condition(definition.where) if definition.where else None
-            self._groups[name] = None if row is None else _Group(row.generation, definition, condition)
+            self._groups[name] = None if row is None else _Group(definition, condition)
         return self._groups[name]
 
     def _target(self, reader: Reader, name: str) -> TopicRow:
@@ -225,29 +224,21 @@ class Redrive:
                 metadata={"target": target.name},
             )
 
-    def _check_history(self, letter: Letter, target: str) -> None:
-        death = letter.death
-        if death.replay:
-            raise FailedPreconditionError(
-                f"the record failed in replay {death.replay!r}, and a redrive would deliver it as "
-                "a live record; start another replay for it, or force the redrive",
-                metadata={"replay": death.replay},
-            )
-        if letter.redrives >= MAX_REDRIVES:
-            raise RedriveLoopError(
-                f"the record has been redriven {letter.redrives} times and came back each time; fix the "
-                "cause and force the redrive, or discard the record",
-                metadata={"redrives": str(letter.redrives)},
-            )
-        group = self._groups.get(death.group)
-        if group is None or not letter.redrives or group.generation != death.generation:
-            return
-        if group.definition.dead_letter_topic == self._dead.name and group.definition.reads(target):
-            raise RedriveLoopError(
-                f"group {death.group!r} still has the members that failed on this record after a "
-                "redrive; restart them with the fix, then redrive again, or force the redrive",
-                metadata={"group": death.group, "generation": str(death.generation)},
-            )
+
+def _check_history(letter: Letter) -> None:
+    death = letter.death
+    if death.replay:
+        raise FailedPreconditionError(
+            f"the record failed in replay {death.replay!r}, and a redrive would deliver it as "
+            "a live record; start another replay for it, or force the redrive",
+            metadata={"replay": death.replay},
+        )
+    if letter.redrives >= MAX_REDRIVES:
+        raise RedriveLoopError(
+            f"the record has been redriven {letter.redrives} times and came back each time; fix the "
+            "cause and force the redrive, or discard the record",
+            metadata={"redrives": str(letter.redrives)},
+        )
 
 
 def _check_group_reads(

@@ -49,7 +49,7 @@ async def main() -> None:
             print("given up:", letter.value.decode(), "-", letter.errors[-1][1])
 
         known["eve"] = "Eve"
-        redriven = await bus.redrive_dead_letters("parcels.dead", force=True)  # the same members as before
+        redriven = await bus.redrive_dead_letters("parcels.dead")
         print("redriven:", redriven.redriven)
         await all_shipped.wait()
         bus.stop()  # or SIGTERM: what runs may end, all is settled, the group is left

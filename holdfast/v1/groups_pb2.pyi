@@ -607,7 +607,7 @@ class RedriveRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: bool = ..., per_second: _Optional[int] = ..., limit: _Optional[int] = ..., to: _Optional[str] = ..., force: bool = ...) -> None: ...
 
 class RedriveProgress(_message.Message):
-    __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample", "out_of_order")
+    __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample", "out_of_order", "has_repeats")
     MATCHED_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -615,6 +615,7 @@ class RedriveProgress(_message.Message):
     DONE_FIELD_NUMBER: _ClassVar[int]
     SAMPLE_FIELD_NUMBER: _ClassVar[int]
     OUT_OF_ORDER_FIELD_NUMBER: _ClassVar[int]
+    HAS_REPEATS_FIELD_NUMBER: _ClassVar[int]
     matched: int
     redriven: int
     refused: int
@@ -622,7 +623,8 @@ class RedriveProgress(_message.Message):
     done: bool
     sample: _containers.RepeatedCompositeFieldContainer[DeadLetter]
     out_of_order: bool
-    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., out_of_order: bool = ...) -> None: ...
+    has_repeats: bool
+    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., out_of_order: bool = ..., has_repeats: bool = ...) -> None: ...
 
 class DiscardRequest(_message.Message):
     __slots__ = ("topic", "filter", "dry_run", "limit")

@@ -396,20 +396,10 @@ async def test_the_loop_guard(node: Node) -> None:
         (0, letter(b"often", headers=often, generation=1)),
     )
     done = (await node.redrive())[-1]
-    assert (done.refused, done.last_error.reason) == (2, "REDRIVE_LOOP")
+    assert (done.redriven, done.has_repeats) == (1, True), "its workers need no restart"
+    assert (done.refused, done.last_error.reason) == (1, "REDRIVE_LOOP")
     assert done.last_error.metadata["redrives"] == "3"
-    assert await node.listed() == [b"again", b"often"]
-    await node.create("aside")
-    assert (await node.redrive(to="aside", dry_run=True))[-1].refused == 1, (
-        "who would bring it back from there?"
-    )
-    # Somebody has changed the group, or restarted its members.
-    definition = bus_pb2.GroupDefinition(topics=["orders"], dead_letter_topic="dead")
-    definition.retry.max_attempts = 5
-    changed = await node.do(put_group=log_pb2.PutGroupOp(group="billing", definition=definition))
-    assert changed.group.generation > generation
-    done = (await node.redrive())[-1]
-    assert (done.redriven, done.refused) == (1, 1)
+    assert await node.listed() == [b"often"]
     done = (await node.redrive(force=True))[-1]
     assert (done.redriven, done.refused) == (1, 0)
     counts = [dict(r.headers)[names.REDRIVE_COUNT] for found in node.records("orders") for r in found]

@@ -122,7 +122,8 @@ class RedriveResult:
         last_error: why the last of those was refused.
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
-        warning: says that the records reach an ordered group out of order. It is empty otherwise.
+        warning: says that the records reach an ordered group out of order, or that some were redriven
+            before. It is empty otherwise.
     """
 
     matched: int
@@ -298,6 +299,8 @@ def from_message(message: groups_pb2.DeadLetter) -> DeadLetter:
 
 def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
     late = "redriven records reach an ordered group late: newer records of their keys may already be handled"
+    again = "some records have failed again after a redrive; after three redrives, a record needs force"
+    warnings = [late] * progress.out_of_order + [again] * progress.has_repeats
     return RedriveResult(
         progress.matched,
         progress.redriven,
@@ -305,7 +308,7 @@ def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
         from_result(progress.last_error) if progress.HasField("last_error") else None,
         progress.done,
         tuple([from_message(letter) for letter in progress.sample]),
-        late if progress.out_of_order else "",
+        "; ".join(warnings),
     )
 
 

@@ -70,9 +70,8 @@ class DeadLetterCalls(Calls):
             to: a topic to use instead of the original one.
             rate: records per second. The default is 1,000.
             limit: the maximum number of dead letters.
-            force: also redrive a record that has come back three times, that the same members have failed on
-                after a redrive, or that failed in a named replay. Allow a compacted target, and pass the
-                target's limits of size and backlog.
+            force: also redrive a record that has come back three times, or that failed in a named replay.
+                Allow a compacted target, and pass the target's limits of size and backlog.
             dry_run: only report what would be done.
             on_progress: called after each step.
 

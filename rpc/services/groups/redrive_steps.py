@@ -101,6 +101,7 @@ class RedriveSteps:
             return False
         self._planned[found] = outcome
         self.progress.out_of_order |= outcome.ordered
+        self.progress.has_repeats |= found.letter.redrives > 0
         return True
 
     def _new_redrive(self) -> Redrive:

@@ -227,7 +227,13 @@ async def test_a_redrive_that_would_go_round(tmp_path: Path) -> None:
             (record,) = await member.take(1)
             record.nack(error="bad")
             await member.settled()
-            # The same members, and nothing has changed.
+            for _ in range(2):
+                again = await bus.redrive_dead_letters("dead")
+                assert again.redriven == 1
+                assert "failed again after a redrive" in again.warning
+                (record,) = await member.take(1)
+                record.nack(error="bad")
+                await member.settled()
             again = await bus.redrive_dead_letters("dead")
             assert (again.redriven, again.refused) == (0, 1)
             assert isinstance(again.last_error, RedriveLoopError)

@@ -349,10 +349,6 @@ async def test_from_a_failure_to_a_redrive_and_back(tmp_path: Path) -> None:
                     await member.settled()
                     while len([letter async for letter in bus.dead_letters("dead")]) != 1:
                         await asyncio.sleep(0.01)
-                    if seen[0].header("holdfast-redrive-count"):
-                        stuck = await bus.redrive_dead_letters("dead")
-                        assert (stuck.redriven, stuck.refused) == (0, 1)
-                        assert isinstance(stuck.last_error, holdfast.errors.RedriveLoopError)
                 return seen
 
             assert [record.attempt for record in await fail(2)] == [1, 2]
@@ -369,7 +365,6 @@ async def test_from_a_failure_to_a_redrive_and_back(tmp_path: Path) -> None:
             (letter,) = [letter async for letter in bus.dead_letters("dead")]
             assert (letter.origin_offset, letter.redrives) == (1, 1)
 
-            # Its members have gone: others may do better.
             assert (await bus.redrive_dead_letters("dead")).redriven == 1
             async with bus.join("billing", definition) as member, asyncio.timeout(30):
                 record = await anext(aiter(member))
