@@ -117,7 +117,8 @@ async def test_a_seek_behind_the_horizon_repeats_nothing_but_a_redrive_runs(capl
             assert "a redrive may repeat an effect" in error
             assert "After a mistake, seek forward; to rebuild, delete the inbox's rows" in error
             assert "The worker's log has the commands" in error
-            assert caplog.text.count(f"seek GROUP --topic payments --partition {partition} --to 4`") == 1
+            (advice,) = [each for each in caplog.messages if each.startswith("inbox 'ledger' refuses")]
+            assert f"seek GROUP --topic payments --partition {partition} --to 4`" in advice
 
             with db:
                 db.execute("DELETE FROM holdfast_inbox WHERE consumer = 'ledger'")

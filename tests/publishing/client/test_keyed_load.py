@@ -8,6 +8,7 @@ from typing import Any, cast
 import pytest
 
 from holdfast import Ack
+from holdfast.client.model.times import EventTimes
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.backoff import Backoff
@@ -32,6 +33,7 @@ class Rig:
 
     address = "broker:7450"
     history = KnownHistory()
+    event_times = EventTimes()
     effects = Effects(jitter=lambda: 0.0)
 
     def __init__(self, **options: Any) -> None:
