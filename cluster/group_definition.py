@@ -20,7 +20,7 @@ from holdfast.cluster.names import MAX_NAME, check_name
 from holdfast.conditions import Condition
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.settings.group_rules import unacked_limits
-from holdfast.settings.groups import DEFAULT_UNACKED, GROUP_SETTINGS, MAX_UNACKED_FAR
+from holdfast.settings.groups import DEFAULT_UNACKED, GROUP_SETTINGS, MAX_UNACKED_FAR, RATES
 from holdfast.settings.units import Rate
 from holdfast.settings.wire import read_field, write_field
 from holdfast.v1 import bus_pb2
@@ -85,6 +85,8 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     tenant_concurrency: int = 0  # With 0, there is no limit.
     where: str = ""  # If this is empty, the group has no filter.
     dead_letter_filter_errors: bool = False
+    rate_limit: int = 0  # The group gets this many records per ``rate_limit_seconds``; 0 means no limit.
+    rate_limit_seconds: int = 1
 
     @property
     def max_ahead(self) -> int:
@@ -116,6 +118,8 @@ _BOUNDS = {
     "tenant_rate": (1, Rate.MAX_RECORDS),
     "tenant_rate_seconds": (1, Rate.MAX_SECONDS),
     **{field: each.wire_bounds for field, each in _NUMBERS.items() if each.feature},
+    "rate_limit": (1, Rate.MAX_RECORDS),
+    "rate_limit_seconds": (1, Rate.MAX_SECONDS),
 }
 #: These fields never change, because records in flight and retry rows would change their meaning.
 _FIXED = tuple(field for field, each in _SETTINGS.items() if each.fixed)
@@ -216,8 +220,8 @@ def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
         # A setting of a later feature level is omitted while it is off, so older levels store the same bytes.
         if value is not None and (value or not setting.feature):
             write_field(message, setting.field, value)
-    if definition.tenant_rate:
-        message.tenant_rate_seconds = definition.tenant_rate_seconds
+        if value and field in RATES:
+            write_field(message, f"{field}_seconds", getattr(definition, f"{field}_seconds"))
     if definition.start_us is not None:
         message.start.time_us = definition.start_us
     elif definition.start_cut is not None:
@@ -333,7 +337,11 @@ def _parse(message: bus_pb2.GroupDefinition) -> Definition:
     for field, (low, high) in (_BOUNDS | {"max_unacked": (1, most_unacked)}).items():
         if (value := read_field(message, field)) is not None:
             if not low <= value <= high:
-                more = "; for no limit leave it out" if field.startswith("tenant_") and not value else ""
+                more = (
+                    "; for no limit leave it out"
+                    if field.startswith(("tenant_", "rate_")) and not value
+                    else ""
+                )
                 raise _invalid(field, f"is {value}: {low} to {high} are allowed{more}")
             found[_attribute(field)] = value
     if message.dead_letter_topic:
@@ -480,8 +488,8 @@ def _attribute(field: str) -> str:
 def _value(definition: Definition, field: str) -> object:
     if field == "start":
         return definition.start_latest, definition.start_us, definition.start_cut
-    if field == "tenant_rate":
-        return definition.tenant_rate, definition.tenant_rate_seconds
+    if field in RATES:
+        return getattr(definition, field), getattr(definition, f"{field}_seconds")
     return getattr(definition, _attribute(field))
 
 
@@ -496,10 +504,10 @@ def _shown(definition: Definition, field: str) -> str:
         if definition.start_cut is not None:
             return f"cut:{definition.start_cut[0].hex()}:{definition.start_cut[1]}"
         return "latest" if definition.start_latest else "earliest"
-    if field == "tenant_rate" and definition.tenant_rate:
-        return f"{definition.tenant_rate} in {definition.tenant_rate_seconds} s"
     value = getattr(definition, _attribute(field))
-    if field.startswith(("fair_by", "tenant_", "where", "exclude")) and not value:
+    if field in RATES and value:
+        return f"{value} in {getattr(definition, f'{field}_seconds')} s"
+    if field.startswith(("fair_by", "tenant_", "rate_", "where", "exclude")) and not value:
         return "none"
     if isinstance(value, IntEnum):
         return value.name.lower()

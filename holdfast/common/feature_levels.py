@@ -116,3 +116,4 @@ LEADERSHIPS = Feature(7, "noticing old snapshots needs")
 
 #: A flow stores which records were lost, and a suspect stores with how many others it may run.
 NARROWING = Feature(8, "checking several suspects at once needs")
+GROUP_RATES = Feature(8, "a rate limit for a whole group needs")

@@ -187,6 +187,16 @@ _SETTINGS = (
         wire="dead_letter_filter_errors",
         loss=losses.FAILED,
     ),
+    Setting(
+        "rate_limit",
+        units.Rate(),
+        "The maximum delivery rate of the whole group, such as 10/s or 600/m.",
+        default=None,
+        zero="there is no limit",
+        feature=feature_levels.GROUP_RATES,
+    ),
 )
 GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
+#: The wire has each of these in two fields: the records in NAME, and the period in NAME_seconds.
+RATES = tuple(each.name for each in _SETTINGS if isinstance(each.unit, units.Rate))
 RETRY_SETTINGS = {each.name.removeprefix("retry."): each for each in _SETTINGS if "." in each.name}

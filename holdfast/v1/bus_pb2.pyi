@@ -450,7 +450,7 @@ class Holding(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GroupDefinition(_message.Message):
-    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where", "exclude", "dead_letter_filter_errors")
+    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where", "exclude", "dead_letter_filter_errors", "rate_limit", "rate_limit_seconds")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     SEMANTICS_FIELD_NUMBER: _ClassVar[int]
@@ -469,6 +469,8 @@ class GroupDefinition(_message.Message):
     WHERE_FIELD_NUMBER: _ClassVar[int]
     EXCLUDE_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_SECONDS_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     semantics: Semantics
@@ -487,7 +489,9 @@ class GroupDefinition(_message.Message):
     where: str
     exclude: TopicPatterns
     dead_letter_filter_errors: bool
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ..., exclude: _Optional[_Union[TopicPatterns, _Mapping]] = ..., dead_letter_filter_errors: bool = ...) -> None: ...
+    rate_limit: int
+    rate_limit_seconds: int
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ..., exclude: _Optional[_Union[TopicPatterns, _Mapping]] = ..., dead_letter_filter_errors: bool = ..., rate_limit: _Optional[int] = ..., rate_limit_seconds: _Optional[int] = ...) -> None: ...
 
 class TopicPatterns(_message.Message):
     __slots__ = ("patterns",)

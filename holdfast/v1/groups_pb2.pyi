@@ -65,6 +65,7 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_RESTING: _ClassVar[Bottleneck]
     BOTTLENECK_DELIVERY: _ClassVar[Bottleneck]
     BOTTLENECK_FAILING: _ClassVar[Bottleneck]
+    BOTTLENECK_RATE_LIMIT: _ClassVar[Bottleneck]
 RESOLUTION_UNSPECIFIED: Resolution
 RESOLUTION_RETRY: Resolution
 RESOLUTION_DEAD_LETTER: Resolution
@@ -107,6 +108,7 @@ BOTTLENECK_RECORD: Bottleneck
 BOTTLENECK_RESTING: Bottleneck
 BOTTLENECK_DELIVERY: Bottleneck
 BOTTLENECK_FAILING: Bottleneck
+BOTTLENECK_RATE_LIMIT: Bottleneck
 
 class Group(_message.Message):
     __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics")

@@ -71,6 +71,7 @@ async def run_advice(bus, text):
         {"fair_by": "tenant", "tenant_rate": "600/m", "tenant_concurrency": 2},
         {"dead_letter": "dead", "on_filter_error": "dead_letter"},
         {"fair_by": ""},
+        {"rate_limit": "600/m"},
     ],
 )
 async def test_the_worker_runs_with_the_groups_settings_and_names_a_command_that_works(bus, options, caplog):

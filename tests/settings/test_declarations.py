@@ -43,7 +43,10 @@ def test_definitions_and_handlers_take_the_settings_of_groups():
 def test_the_messages_have_exactly_the_declared_fields():
     assert set(topics_pb2.TopicLimits.DESCRIPTOR.fields_by_name) == {each.field for each in TOPIC_LIMITS}
     fields = {each.field.partition(".")[0] for each in GROUP_SETTINGS.values()}
-    assert set(bus_pb2.GroupDefinition.DESCRIPTOR.fields_by_name) == fields | {"tenant_rate_seconds"}
+    assert set(bus_pb2.GroupDefinition.DESCRIPTOR.fields_by_name) == fields | {
+        "tenant_rate_seconds",
+        "rate_limit_seconds",
+    }
     retry = {f"retry.{name}" for name in bus_pb2.RetryPolicy.DESCRIPTOR.fields_by_name}
     assert retry == {each.field for each in RETRY_SETTINGS.values()}
 

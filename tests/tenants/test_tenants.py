@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
-from holdfast.cluster.delivery.partition import fair_flow, tenant_limits, tenant_queues
+from holdfast.cluster.delivery.partition import fair_flow, rates, tenant_queues
 from holdfast.cluster.group_definition import Ordering
 from tests.support.scheduler_kit import World, defined
 
@@ -71,7 +71,7 @@ def test_ten_a_second():
 def test_another_tenant_in_every_record(monkeypatch):
     """Each has its turn in the end, and only so many are remembered at a time."""
     monkeypatch.setattr(tenant_queues, "MOST_TENANTS", 100)
-    monkeypatch.setattr(tenant_limits, "MOST_RATED", 50)
+    monkeypatch.setattr(rates, "MOST_RATED", 50)
     w = world(tenant_rate=1, tenant_rate_seconds=60, tenant_concurrency=1)
     names = [f"tenant-{n}" for n in range(2_000)]
     for at in range(0, len(names), 200):
@@ -81,7 +81,7 @@ def test_another_tenant_in_every_record(monkeypatch):
         sent = w.offsets(member)
         assert sent
         assert len(flow.tenants.known) <= 100
-        assert len(flow.limits._due) <= 51
+        assert len(flow.limits._history.due) <= 51
         seen += sent
         flow.settle(member, 0, [(offset, offset + 1) for offset in sent])
     assert seen == list(range(len(names)))

@@ -452,7 +452,7 @@ class Selection:
         definition = self._group.definition
         # Records that are queued in a worker would count against these limits, so none is sent early.
         is_limited = definition.tenant_concurrency or definition.tenant_rate or definition.max_lease_ms
-        if is_limited or self._longest_run < 2:
+        if is_limited or definition.rate_limit or self._longest_run < 2:
             return used
         for queue_id in backlogs:
             run = flow.extend_run(queue_id, partial(self._columns, flow), self._holder, self._lease)

@@ -22,6 +22,8 @@ def ack_interval_ms(state: GroupState, holder: Holder) -> int:
     # A handled record must not use up its last attempt or its lease because its ack was delayed.
     if definition.max_attempts or definition.max_lease_ms:
         return 0
+    if definition.rate_limit:
+        return 0  # A handler's next record may wait for its ack.
     if state.holds_up_producers or state.rebalance.draining or state.partitions.busy or holder.alone:
         return 0
     if not holder.takes or _HEADROOM * holder.in_flight > min(holder.credits, definition.max_unacked):

@@ -101,7 +101,9 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
     found.open_breakers = sum(it.breaker_is_open for it in members)
     if found.lag and _judge_failures(found, reader, group, now):
         return found
-    if found.waiting and behind:
+    if found.waiting and group.state.definition.rate_limit and group.sending.rate_limit.available(now) <= 0:
+        found.bottleneck = groups_pb2.BOTTLENECK_RATE_LIMIT
+    elif found.waiting and behind:
         judge = _judge_owned if group.state.owned else _judge_shared
         judge(found, reader, group, behind[:MOST_PARTITIONS])
     return found

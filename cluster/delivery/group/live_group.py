@@ -303,7 +303,7 @@ class LiveGroup:
     # -- times --------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """Run the group's due timers: leases, seats, handovers, retries, tenant limits and proposals."""
+        """Run the group's due timers: leases, seats, handovers, retries, limits and proposals."""
         self.admission.tick(now)
         self.state.rebalance_due |= any(at <= now for at in self.state.rebalance.draining.values())
         self.progress.take_due(now)
@@ -311,6 +311,7 @@ class LiveGroup:
         if replay is not None and replay.wake_at is not None and replay.wake_at <= now:
             replay.wake_at = None
             self.sending.call()
+        self.sending.rate_limit.tick(now)
         if self.state.definition.fair_by:
             self.state.partitions.limits.tick(now)
             self.look_ahead.tick(now)
@@ -325,6 +326,7 @@ class LiveGroup:
             self._backoff.until,
             self.progress.next_due(now),
             None if self.state.replay is None else self.state.replay.wake_at,
+            self.sending.rate_limit.wake_at,
         ]
         if self.state.definition.fair_by:
             limits = self.state.partitions.limits

@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.suspects import Search
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.rate_limit import RateLimit
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.spreading import Spreading
 from holdfast.cluster.delivery.group.state import GroupState
@@ -35,6 +36,7 @@ class Sending:
 
     Attributes:
         search: tracks the suspects; the scheduler updates it.
+        rate_limit: holds the deliveries to the group's rate.
         skipping: settles the records that are not to be sent.
         spreading: limits a handler's prefetch while another handler has a free place.
         turns: which streams are woken for records that any member may have.
@@ -50,6 +52,7 @@ class Sending:
         self._notifications = notifications
         self.turns = Turns(state)
         self.spreading = Spreading()
+        self.rate_limit = RateLimit(state)
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
         #: Streams that take no turns, and are woken for all new records.
@@ -73,6 +76,7 @@ class Sending:
         self._by_holder.pop(session.holder, None)
         self._always.pop(session, None)
         self.spreading.remove(session)
+        self.rate_limit.waiting.pop(session, None)
         self.turns.stop_waiting(session)
         self.turns.pass_on(session)
         for fetched in self._settled.pop(session, ()):
@@ -163,7 +167,11 @@ class Sending:
         # At-most-once records have no leases, so nothing shows whether a member's places are free.
         if allowed is None and not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE:
             allowed = self.spreading.allowance(session, now)
-        if not session.willing or self._state.gathering or session.assignment_due or allowed == 0:
+        if not session.willing or self._state.gathering or session.assignment_due:
+            allowed = 0
+        if self.definition.rate_limit and allowed != 0:
+            allowed = min(self.rate_limit.allowance(session, now), allowed or session.holder.credits)
+        if allowed == 0:
             # The member is woken once it may have records. It must be sent its assignment first.
             session.holder.linger_until = None
             self.turns.pass_on(session)
@@ -184,6 +192,8 @@ class Sending:
             self._take_flow_events(reader, now)
         if fetched is not None and replay is not None:
             replay.sent(fetched.records)
+        if fetched is not None and self.definition.rate_limit:
+            self.rate_limit.sent(fetched.records, now)
         self._end_turn(session, fetched)
         if fetched is None or not fetched.spent:
             return fetched

@@ -1,7 +1,6 @@
 """Enforces each tenant's concurrency and rate limits across all members and partitions of a group.
 
-The group's leader applies the limits when it hands out records, so no member has to know of them. The rate is
-limited by the generic cell rate algorithm (GCRA, ITU-T I.371): a time for each tenant, no list of hand-outs.
+The group's leader applies the limits when it hands out records, so no member has to know of them.
 """
 
 from __future__ import annotations
@@ -10,10 +9,9 @@ from heapq import heappop, heappush
 from typing import Protocol
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.rates import MOST_RATED, Rate, RateHistory
 from holdfast.cluster.group_definition import Definition
 
-#: Beyond this many tenants, the least recently served one is forgotten, which may allow it one extra burst.
-MOST_RATED = 100_000
 #: A step back of more than this many seconds means that the clock was reset.
 _CLOCK_SET_BACK = 1.0
 #: After a retry, a tenant's first attempts have priority for at most this many seconds.
@@ -43,8 +41,7 @@ class TenantLimits:
         self.now = 0.0
         self.out: dict[int, int] = {}
         self.freed: dict[PartitionKey, None] = {}
-        #: When each tenant's rate allows its next record. The least recently served tenant comes first.
-        self._due: dict[int, float] = {}
+        self._history = RateHistory()
         self._waits: dict[int, dict[Waits, None]] = {}
         self._times: list[tuple[float, int]] = []
         #: When each tenant's last retry began, and until when its new records have priority over retries.
@@ -56,19 +53,16 @@ class TenantLimits:
         """Apply the limits of a definition, and have waiting tenants checked again."""
         #: How many records a tenant may have leased at once, or 0 for no limit.
         self.concurrency = definition.tenant_concurrency
-        rate, seconds = definition.tenant_rate, definition.tenant_rate_seconds
-        self._interval = seconds / rate if rate else 0.0
-        #: The burst that an idle tenant may have: a tenth of a second's records, at least one.
-        self._burst = max(1, rate // (10 * seconds))
+        self._rate = Rate.of(definition.tenant_rate, definition.tenant_rate_seconds)
         for tenant in list(self._waits):
             self.wake(tenant)
-        if not rate:
-            self._due.clear()
+        if not definition.tenant_rate:
+            self._history.due.clear()
 
     def set_time(self, now: float) -> None:
         """Set the current time; if the clock was set back, forget the rate history, which would be wrong."""
         if now < self.now - _CLOCK_SET_BACK:
-            self._due.clear()
+            self._history.due.clear()
             for tenant in list(self._waits):
                 self.wake(tenant)
         self.now = now
@@ -77,7 +71,7 @@ class TenantLimits:
 
     def allows(self, tenant: int) -> bool:
         """Tell whether a tenant may have another record now."""
-        return self.has_place(tenant) and (not self._interval or self._time_of(tenant) <= self.now)
+        return self.has_place(tenant) and (not self._rate.interval or self._time_of(tenant) <= self.now)
 
     def has_place(self, tenant: int) -> bool:
         """Tell whether a tenant is below its concurrency limit."""
@@ -85,23 +79,16 @@ class TenantLimits:
 
     def spend(self, tenant: int) -> None:
         """Count a delivered record against its tenant's rate."""
-        if not self._interval:
-            return
-        now, due = self.now, self._due
-        self._served = now
-        due[tenant] = max(due.pop(tenant, now), now) + self._interval
-        for _ in range(2):  # Up to two entries are evicted for each new one, so expired entries go soon.
-            oldest = next(iter(due))
-            if due[oldest] > now and len(due) <= MOST_RATED:
-                break
-            del due[oldest]
+        if self._rate.interval:
+            self._served = self.now
+            self._history.spend(tenant, self._rate, self.now)
 
     def spend_on_retry(self, tenant: int) -> None:
         """Count a delivered retry against its tenant's rate, and against its share of the tenant's limits."""
         self.spend(tenant)
         if len(self._retried) >= MOST_RATED:
             self._retried.clear()
-        if self.concurrency or self._interval:
+        if self.concurrency or self._rate.interval:
             self._retried[tenant] = self.now, None
 
     def holds_retries(self, tenant: int) -> bool:
@@ -156,12 +143,11 @@ class TenantLimits:
 
     def lasts_until(self) -> float:
         """Return the time until which the rate history has to be kept."""
-        return self._served + self._burst * self._interval if self._due else 0.0
+        return self._served + self._rate.burst * self._rate.interval if self._history.due else 0.0
 
     def _time_of(self, tenant: int) -> float:
         """Return the time at which a tenant's rate allows its next record."""
-        due = self._due.get(tenant)
-        return self.now if due is None else due - (self._burst - 1) * self._interval
+        return self._history.time_of(tenant, self._rate, self.now)
 
     def wake(self, tenant: int) -> None:
         """Resume every queue that waits for a tenant."""

@@ -194,9 +194,15 @@ def _summary(group: GroupInfo) -> str:
         parts.append(f"records on which the filter fails {fate}")
     if definition.fair_by:
         parts.append(_tenants(definition))
+    if definition.rate_limit is not None:
+        parts.append(f"rate limit {_rate(definition.rate_limit)}")
     if group.implicit:
         parts.append("created by a subscription")
     return "; ".join(parts)
+
+
+def _rate(rate: int | str) -> str:
+    return f"{rate}/s" if isinstance(rate, int) else rate
 
 
 def _tenants(definition: GroupDefinition) -> str:
@@ -204,8 +210,7 @@ def _tenants(definition: GroupDefinition) -> str:
     by = "keys" if definition.fair_by == "key" else f"tenants by header {plain(definition.fair_by or '')}"
     limits = []
     if definition.tenant_rate is not None:
-        rate = definition.tenant_rate
-        limits.append(f"{rate}/s" if isinstance(rate, int) else rate)
+        limits.append(_rate(definition.tenant_rate))
     if definition.tenant_concurrency is not None:
         limits.append(f"{definition.tenant_concurrency} at once")
     return f"{by} take turns" + (f", each {' and '.join(limits)}" if limits else "")

@@ -109,6 +109,7 @@ class Options:
     on_replay: OnReplay | None = None
     on_filter_error: OnFilterError | None = None
     on_unknown_type: OnUnknownType | None = None
+    rate_limit: TenantRate | None = None
 
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
@@ -424,6 +425,7 @@ def subscriber(
     fair_by: str | None = None,
     tenant_rate: TenantRate | None = None,
     tenant_concurrency: int | None = None,
+    rate_limit: TenantRate | None = None,
     where: str | Condition | None = None,
     on_filter_error: OnFilterError | None = None,
     on_unknown_type: OnUnknownType | None = None,
@@ -483,6 +485,8 @@ def subscriber(
         tenant_rate: the maximum delivery rate of one tenant, for all members together: a number per second,
             or text such as "600/m" or "5/h".
         tenant_concurrency: the maximum number of records of one tenant that all members hold together.
+        rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
+            ``tenant_rate``. It works with and without ``fair_by``. Waiting for it costs no attempt.
         where: the group's filter, such as ``"headers.region == 'eu'"``. An empty string means no filter.
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
             "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.

@@ -19,6 +19,7 @@ Bottleneck: TypeAlias = Literal[
     "partitions",
     "key",
     "tenant limit",
+    "rate limit",
     "record",
     "resting",
     "delivery",
@@ -40,6 +41,7 @@ class GroupDiagnosis:
             * "partitions": the group is ordered by partition, and each late partition has its own member.
             * "key": most records wait for others of the same key, ``name``.
             * "tenant limit": records wait because tenants such as ``name`` have what their limits allow.
+            * "rate limit": records wait for the group's ``rate_limit``.
             * "record": records wait for the one at ``place``, which failed, is parked or takes long.
             * "resting": members ask for no records: they are paused, or a breaker is open.
             * "delivery": records are on their way; if it stays so, brokers or the network are too slow.
@@ -123,6 +125,7 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_RESTING: "resting",
     groups_pb2.BOTTLENECK_DELIVERY: "delivery",
     groups_pb2.BOTTLENECK_FAILING: "failing",
+    groups_pb2.BOTTLENECK_RATE_LIMIT: "rate limit",
 }
 
 
@@ -186,6 +189,8 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
             return f"of {waiting} about {found.held_up:,} are of {name}, and are handled one after the other"
         case "tenant limit":
             return f"{held_up} of {name} wait for the group's limits"
+        case "rate limit":
+            return f"{waiting} {wait} for the group's rate limit"
         case "record":
             return (
                 f"{held_up} or more wait for {format_place(topic, partition, offset)}, which failed, "

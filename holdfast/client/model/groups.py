@@ -24,7 +24,7 @@ from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
 from holdfast.headers import ROUTE
-from holdfast.settings.groups import GROUP_SETTINGS, RETRY_SETTINGS
+from holdfast.settings.groups import GROUP_SETTINGS, RATES, RETRY_SETTINGS
 from holdfast.settings.units import Seconds
 from holdfast.settings.wire import read_field, write_setting
 from holdfast.text.positions import is_relative
@@ -85,6 +85,8 @@ class GroupDefinition:
             ``put_group``.
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
             "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.
+        rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
+            ``tenant_rate``. It works with and without ``fair_by``. Waiting for it costs no attempt.
 
     Raises:
         InvalidArgumentError: a field has the wrong type, or is none of its choices.
@@ -107,6 +109,7 @@ class GroupDefinition:
     tenant_concurrency: int | None = None
     where: str | Condition | None = None
     on_filter_error: OnFilterError | None = None
+    rate_limit: TenantRate | None = None
 
     def __post_init__(self) -> None:
         for name, setting in GROUP_SETTINGS.items():
@@ -402,8 +405,9 @@ def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2
             continue
         if name == "start":
             message.start.CopyFrom(to_start(value, now_us))
-        elif name == "tenant_rate":
-            message.tenant_rate, message.tenant_rate_seconds = GROUP_SETTINGS[name].to_wire(value)
+        elif name in RATES:
+            records, seconds = GROUP_SETTINGS[name].to_wire(value)
+            message.MergeFrom(bus_pb2.GroupDefinition(**{name: records, f"{name}_seconds": seconds}))
         elif name == "where" and value != "":
             # Brokers compare filters as text, and a line break at the end must not make a conflict.
             message.where = (value if isinstance(value, Condition) else Condition(value)).text.strip()
@@ -419,8 +423,8 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
         content = read_field(message, setting.field)
         if content is None or (setting.feature and not content):
             continue
-        if name == "tenant_rate":
-            content = (content, message.tenant_rate_seconds)
+        if name in RATES:
+            content = (content, getattr(message, f"{name}_seconds"))
         values[name] = _start(content) if name == "start" else setting.unit.from_wire(content)
     retry = Retry(**{name: values.pop(setting.name, None) for name, setting in RETRY_SETTINGS.items()})
     where = values.pop("where", None)

@@ -51,6 +51,7 @@ def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
         "tenant_rate": None,
         "tenant_concurrency": None,
         "on_filter_error": None,
+        "rate_limit": None,
         "where": None,
     }
     assert (made["name"], made["implicit"]) == ("billing", False)
