@@ -22,6 +22,8 @@ class Credits:
     paused: bool = False
     #: An open circuit breaker is the reason for the pause.
     breaker: bool = False
+    #: The client is about to close this connection, so it wants no more records on it.
+    closing: bool = False
     #: The broker may send this many records before it is granted more.
     granted: int = 0
     paused_there: bool = False
@@ -33,6 +35,7 @@ class Credits:
     def reset(self) -> None:
         """Forget what the last connection was told and has brought."""
         self.granted, self.paused_there, self.bytes_came, self.taken = 0, False, 0, False
+        self.closing = False
 
     def note_waiting(self) -> bool:
         """Note that the application waits for records, and tell whether the broker must learn of it.
@@ -46,7 +49,7 @@ class Credits:
 
     def grant(self, records: InFlightRecords) -> int:
         """Return how many more records the broker may send, and count them as granted."""
-        if self.paused:
+        if self.paused or self.closing:
             return 0
         room = self.max_in_flight - records.open
         if self.limit is not None:
@@ -63,9 +66,9 @@ class Credits:
             tells_changes: the broker must learn of the application's pause or resume.
             shrinks: take surplus credits back, which only a pause can do.
         """
-        if tells_changes and self.paused_there != self.paused:
-            self.paused_there = self.paused
-            yield bus_pb2.PauseRequest(paused=self.paused, breaker=self.paused and self.breaker)
+        if tells_changes and self.paused_there != (paused := self.paused or self.closing):
+            self.paused_there = paused
+            yield bus_pb2.PauseRequest(paused=paused, breaker=self.paused and self.breaker)
             self.granted = 0
         if shrinks and self.granted > self.max_in_flight:
             yield bus_pb2.PauseRequest(paused=True)

@@ -33,6 +33,8 @@ _SILENCE_SECONDS = 1.0
 _UNCHECKED_ROUNDS = 20
 #: This pause follows an internal error, because each join resets the normal backoff. Leases outlast it.
 _AFTER_A_BUG_SECONDS = 1.0
+#: A fork waits this long for the at-most-once records that are on their way.
+_DRAIN_SECONDS = 5.0
 #: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
 
@@ -71,6 +73,17 @@ class GroupStream(Link):
         self._runner.add_done_callback(self.check_task)
         self._runner.add_done_callback(self._forget_at_forks)
         FORKS.members.add(self)
+
+    async def prepare_for_fork(self) -> None:
+        """Receive the at-most-once records that are on their way, because a disconnection would lose them."""
+        if not self.core.records.settled_before or self.is_away:
+            return
+        self.core.pause_connection()
+        try:
+            async with asyncio.timeout(_DRAIN_SECONDS):
+                await self.drain()
+        except (TimeoutError, HoldfastError) as error:
+            logger.warning("group %s: a fork may lose at_most_once records: %r", self.core.hello.group, error)
 
     def _forget_at_forks(self, _: object) -> None:
         self.is_away = False

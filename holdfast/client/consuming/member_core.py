@@ -277,6 +277,11 @@ class MemberCore:
         finally:
             self._awaiting -= 1
 
+    def pause_connection(self) -> None:
+        """Ask for no more records on this connection. The application may still take those that come."""
+        self.credits.closing = True
+        self.decisions.append(Signal.FLUSH_NOW)
+
     def follow_writes(self) -> None:
         """Ask for a confirmation that follows the leader's pending writes for this member's partitions."""
         self.records.settles.ack_nothing(self.records.slots if self.is_assigned else ())

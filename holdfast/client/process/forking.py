@@ -74,6 +74,13 @@ class Member(Protocol):
     #: The member wants a stream, and has none that the broker has answered.
     is_away: bool
 
+    @property
+    def connection(self) -> Connected:
+        """Return the connection that carries the stream."""
+
+    async def prepare_for_fork(self) -> None:
+        """Finish what must not be interrupted. The connection is closed next."""
+
 
 class Forks:
     """Shuts gRPC down before a fork, and resets the clients in the child."""
@@ -180,7 +187,7 @@ class Forks:
         deadline = time.monotonic() + self._patience
         for connection in connections:
             if client := threads.get(connection.loop):
-                client.try_run(connection.disconnect(), deadline - time.monotonic())
+                client.try_run(self._disconnect(connection), deadline - time.monotonic())
         closed = time.monotonic()
         while time.monotonic() < deadline:
             polled = poller.is_running()
@@ -195,6 +202,11 @@ class Forks:
             time.sleep(min(max(_POLL_SECONDS, waited / 4), 0.1))
         logger.warning("gRPC did not stop within %g s, so the forked child may fail", self._patience)
         self._patience = _RETRY_SECONDS
+
+    async def _disconnect(self, connection: Connected) -> None:
+        members = [each for each in self._awaited if each.connection is connection]
+        await asyncio.gather(*[each.prepare_for_fork() for each in members])
+        await connection.disconnect()
 
     def _is_stopping(self, loops: list[object], waited: float) -> bool:
         """Tell whether gRPC is still stopping. The heap is searched last, as that can outlast leases."""

@@ -15,6 +15,7 @@ import asyncio, gc, logging, multiprocessing, os, signal, subprocess, sys, threa
 from concurrent.futures import ProcessPoolExecutor
 
 address, topic, client = sys.argv[1:4]
+options = {{}}
 {program}
 
 def handle(job: int, record: holdfast.Record):
@@ -33,7 +34,7 @@ async def main():
 if __name__ == "__main__":
     done = []
     bus = (holdfast.connect_sync if client == "sync" else holdfast.connect)(address)
-    bus.subscriber(topic, group=topic, ordering="key", concurrency=4, timeout=60)(handle)
+    bus.subscriber(topic, group=topic, ordering="none", concurrency=4, timeout=60, **options)(handle)
     if client == "sync":
         with bus:
             bus.run()
@@ -53,7 +54,7 @@ def work_off(endpoint, tmp_path):
             bus.create_topic(topic)
             bus.create_topic(f"{topic}.out")
             for job in range(jobs):
-                bus.publish(topic, job, key=job)
+                bus.publish(topic, job)
             done = subprocess.run(
                 [sys.executable, *QUIET_FORKS, "worker.py", endpoint, topic, client, str(jobs)],
                 cwd=tmp_path,
@@ -63,7 +64,7 @@ def work_off(endpoint, tmp_path):
                 timeout=100,
                 check=False,
             )
-            assert [line for line in done.stderr.splitlines() if "did not exist" not in line] == []
+            assert all("did not exist" in line for line in done.stderr.splitlines()), done.stderr
             assert sorted(done.stdout.split()) == sorted(f"{job}:1" for job in range(jobs))
             assert done.returncode == 0
             assert not any(each.records for each in bus.lag(topic))
@@ -117,3 +118,16 @@ def work(job):
     bus.publish(f"{topic}.out", job)
 """
     assert work_off(program, "sync", jobs=4) == [0, 0, 1, 1, 2, 2, 3, 3]
+
+
+def test_forks_lose_no_records_of_an_at_most_once_group(work_off):
+    program = """
+options = {"semantics": "at_most_once"}
+
+def work(job):
+    if job % 8 == 0:
+        if not (child := os.fork()):
+            os._exit(0)
+        os.waitpid(child, 0)
+"""
+    work_off(program, "sync", jobs=100)
