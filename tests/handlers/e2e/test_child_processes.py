@@ -11,7 +11,7 @@ from tests.support.shell import QUIET_FORKS, environment
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="forks")]
 
 WORKER = """
-import asyncio, gc, logging, multiprocessing, os, signal, subprocess, sys, threading, time, holdfast
+import asyncio, gc, itertools, multiprocessing, os, signal, subprocess, sys, threading, time, holdfast
 from concurrent.futures import ProcessPoolExecutor
 
 address, topic, client = sys.argv[1:4]
@@ -67,6 +67,7 @@ def work_off(endpoint, tmp_path):
             assert all("did not exist" in line for line in done.stderr.splitlines()), done.stderr
             assert sorted(done.stdout.split()) == sorted(f"{job}:1" for job in range(jobs))
             assert done.returncode == 0
+            assert "death" not in bus.group(topic).redeliveries
             assert not any(each.records for each in bus.lag(topic))
             return sorted(int(record.value) for record in bus.replay(f"{topic}.out", linearizable=True))
 
@@ -108,7 +109,8 @@ find = gc.get_objects
 gc.get_objects = lambda: time.sleep(2) or find()  # A large heap takes this long to search.
 
 def work(job):
-    for number in range(3):
+    end = time.monotonic() + 4
+    for number in itertools.takewhile(lambda _: time.monotonic() < end, itertools.count()):
         if not (child := os.fork()):
             if not number:
                 bus.publish(f"{topic}.out", job)
