@@ -137,6 +137,7 @@ async def test_a_program_that_cannot_be_imported_ends_the_supervisor(tmp_path):
         assert await process.wait() == 2
 
 
+@pytest.mark.quick
 def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: now)
     ended = SimpleNamespace(pid=7, poll=lambda: 1, wait=lambda: 1)
