@@ -12,7 +12,7 @@ from holdfast.errors import DeadlineExceededError
 pytestmark = pytest.mark.timeout(600)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_tables_of_the_example_end_equal(tmp_path, capsys, monkeypatch):
     if postgres.find() is None:
         pytest.skip(postgres.MISSING)
