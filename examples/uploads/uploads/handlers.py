@@ -10,7 +10,7 @@ from . import translator
 from .models import Charge, Upload
 
 STEP = {"ordering": "key", "retry": Retry(attempts=3), "dead_letter": "uploads.dead", "timeout": 300}
-SHARED_API = {"concurrency": 4, "fair_by": "customer", "tenant_rate": "120/m"}
+SHARED_API = {"concurrency": 4, "fair_by": "customer", "rate_limit": "120/m"}
 
 
 @subscriber("uploads.received", group="count", once=True, **STEP)
