@@ -100,7 +100,7 @@ def wait_until_booked(bus, value):
     eventually_sync(lambda: [each.value.decode() for each in bus.replay("booked")], lambda all: value in all)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("database", ["postgresql"], indirect=True)
 def test_the_worker_runs_relay_handlers_and_tasks_and_survives_a_restart_of_the_database(
     bus, manage, postgres
