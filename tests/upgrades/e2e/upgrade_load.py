@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import asyncio
 import faulthandler
-import itertools
 import logging
 import sys
+import time
 
 import holdfast
 from holdfast import Retry
@@ -23,6 +23,7 @@ from holdfast import Retry
 PARTITIONS = 3
 RATE = 20  # records a second
 SEEK_SECONDS = 0.7
+STRANDED_SECONDS = 10
 
 
 def fails(number: int, attempt: int) -> bool:
@@ -67,13 +68,17 @@ async def main(endpoints: str, name: str) -> None:
         published = await publish(bus, name, orders)
         seeking.cancel()
         await asyncio.gather(seeking, return_exceptions=True)
-        for polls in itertools.count(1):
-            lags = [lag for lag in await bus.lag() if lag.topic in (orders, "shared")]
-            if not any(lag.records for lag in lags) or handling.done() or reading.done():
+        before, since = None, time.monotonic()
+        while left := sum(lag.records for lag in await bus.lag() if lag.topic in (orders, "shared")):
+            if handling.done() or reading.done():
                 break
-            if name == "old" and polls % 60 == 0:
-                # Up to release 0.7, a seek during a commit can strand a record. Another seek frees it.
-                await seek_back(bus, f"{name}.sent-back", orders, 0)
+            if left != before:
+                before, since = left, time.monotonic()
+            elif name == "old" and time.monotonic() - since > STRANDED_SECONDS:
+                # Up to release 0.7, a seek during a commit can strand a record until the worker restarts.
+                bus.stop()
+                await handling
+                handling, before = asyncio.create_task(bus.run(signals=False)), None
             await asyncio.sleep(0.05)
         bus.stop()
         await handling
@@ -118,16 +123,12 @@ async def seek(bus: holdfast.Client, group: str, topic: str) -> None:
     """Send a group back a little, again and again."""
     while True:
         await asyncio.sleep(SEEK_SECONDS)
-        await seek_back(bus, group, topic, 3)
-
-
-async def seek_back(bus: holdfast.Client, group: str, topic: str, records: int) -> None:
-    try:
-        floors = {lag.partition: lag.floor for lag in await bus.lag(group) if lag.topic == topic}
-        await bus.seek_group(group, topic, {n: max(0, floor - records) for n, floor in floors.items()})
-    except holdfast.HoldfastError as error:
-        if not error.retriable:
-            raise
+        try:
+            floors = {lag.partition: lag.floor for lag in await bus.lag(group) if lag.topic == topic}
+            await bus.seek_group(group, topic, {n: max(0, floor - 3) for n, floor in floors.items()})
+        except holdfast.HoldfastError as error:
+            if not error.retriable:
+                raise
 
 
 if __name__ == "__main__":
