@@ -48,7 +48,11 @@ def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     assert EXPECTED[name] in done.stdout
-    assert done.stderr == ""
+    if name == "handlers.py":  # Its dead letter is logged as an error.
+        assert "goes to parcels.dead" in done.stderr.splitlines()[0]
+        assert done.stderr.count("Traceback") == 1
+    else:
+        assert done.stderr == ""
 
 
 @pytest.mark.slow
