@@ -54,7 +54,8 @@ def command_line(endpoint: str, folder: Path) -> Holdfast:
             check=False,
         )
         assert done.returncode == status, f"{arguments}: {done.returncode}\n{done.stdout}\n{done.stderr}"
-        assert "Traceback" not in done.stderr
+        # A log indents the traceback of a failed record, so one in the first column is a crash.
+        assert "\nTraceback" not in f"\n{done.stderr}"
         return done
 
     return run
