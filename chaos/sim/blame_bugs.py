@@ -1,4 +1,4 @@
-"""Planted bugs that blame the wrong record for a member's death or silence. Release 0.6 had them all."""
+"""Planted bugs that blame the wrong record for a member's death or silence."""
 
 from __future__ import annotations
 
@@ -19,7 +19,13 @@ def _killer_never_alone() -> AbstractContextManager[None]:
     return replaced(Progress, "note_loss", lambda *_: None)
 
 
+def _search_never_narrows() -> AbstractContextManager[None]:
+    """Keep the width of suspects, so that a record that kills its members never runs alone."""
+    return replaced(blame, "FACTOR", 1)
+
+
 PLANTED = (
     Planted("blame_by_guess", "a crash costs records an attempt that did not run alone", _blame_by_guess),
     Planted("killer_never_alone", "a record kills members for ever without an attempt", _killer_never_alone),
+    Planted("search_never_narrows", "suspects keep running together after each crash", _search_never_narrows),
 )

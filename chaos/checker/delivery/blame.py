@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from holdfast.chaos.checker.delivery.order import let_go
@@ -110,35 +110,31 @@ def _most_crashes(attempts: int, at_once: int) -> int:
 
 
 def _judge_crashes(group: Group, kills: list[Killed], findings: Findings) -> None:
-    """Judge *killer-unstopped*: each killing record costs its group a bounded number of crashes.
+    """Judge *killer-unstopped*: a record kills a bounded number of members in a row.
 
     Only the crashes under one leader count, because a crash that takes the leader along leaves no trace.
-    A loss with another cause may begin the search again, so it counts like a further killing record.
+    A loss with another cause may begin the search again, at once or when its suspects have succeeded.
     """
     flows = {(flow.topic, flow.partition): flow for flow in group.flows}
-    of_leader: dict[float, list[Killed]] = defaultdict(list)
+    losses: list[tuple[float, Killed | None, float]] = []
     fatal: set[str] = set()
     for kill in kills:
         story = flow.stories.get(kill.spot[2]) if (flow := flows.get(kill.spot[:2])) else None
         calls = [each for each in story.handed if each.client == kill.client] if story else []
         handed = next((each for each in reversed(calls) if each.at <= kill.at), None)
-        if handed is None or group.doubtful(handed) or group.session(handed).deposed <= kill.at:
-            continue
-        crashes = of_leader[group.session(handed).deposed]
-        if handed.session not in fatal:  # Two records may kill one member at the same moment.
-            crashes.append(kill)
-        fatal.add(handed.session)
-    for deposed, crashes in of_leader.items():
-        others = [
-            at
-            for name, session in group.sessions.by_name.items()
-            if session.deposed == deposed and name not in fatal
-            for at in (*(at for at, _ in session.silences), *(() if session.orderly else (session.lost,)))
-        ]
-        most = _most_crashes(group.attempts, max((kill.at_once for kill in kills), default=1))
-        for count, kill in enumerate(crashes, 1):
-            killers = len({each.spot for each in kills if crashes[0].at <= each.at <= kill.at})
-            if count > most * (killers + sum(at < kill.at for at in others)):
-                text = f"{killers} records have killed {count} members of one leader; each may kill {most}"
-                findings.add("killer-unstopped", f"group {group.name}: {text}", kill.at)
-                break
+        if handed is not None and not group.doubtful(handed) and kill.at < group.session(handed).deposed:
+            losses.append((kill.at, kill, group.session(handed).deposed))
+            fatal.add(handed.session)
+    for name, session in group.sessions.by_name.items():
+        ends = [] if session.orderly or name in fatal else [session.lost]
+        losses += [(at, None, 0.0) for at in (*ends, *(at for at, _ in session.silences))]
+    losses.sort(key=lambda loss: loss[0])
+    most = _most_crashes(group.attempts, max((kill.at_once for kill in kills), default=1))
+    for (spot, _), row in groupby(losses, lambda loss: (loss[1] and loss[1].spot, loss[2])):
+        times = [at for at, _, _ in row]
+        allowed = most if times[0] == losses[0][0] else 2 * most - group.attempts
+        if spot and len(times) > allowed:
+            text = f"{spot[0]}[{spot[1]}]: offset {spot[2]} has killed {len(times)} members in a row"
+            findings.add(
+                "killer-unstopped", f"group {group.name} {text}; {allowed} are allowed", times[allowed]
+            )

@@ -34,7 +34,7 @@ Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 #: The error of a record that becomes a suspect ends with these words.
 NOT_CHARGED = "; it is being checked, and no attempt was charged"
 #: Each loss divides the width by this, so suspects take at most this many times as long as other records.
-_NARROWING = 4
+FACTOR = 4
 
 
 class Blame(NamedTuple):
@@ -113,8 +113,8 @@ def _narrowed(
     # A handler's prefetched records do not run, but any other member may work on all that it holds.
     at_once = holder.concurrency if holder.share.is_handler else holder.in_flight
     together = max(len(later), min(later.values(), default=0))
-    width = 0 if holder.alone else ceil(min(together, at_once) / _NARROWING)
-    return dict.fromkeys(second, ceil(at_once / _NARROWING)) | dict.fromkeys(later, width)
+    width = 0 if holder.alone else ceil(min(together, at_once) / FACTOR)
+    return dict.fromkeys(second, ceil(at_once / FACTOR)) | dict.fromkeys(later, width)
 
 
 def _begun(state: GroupState, session: Session) -> Suspects:

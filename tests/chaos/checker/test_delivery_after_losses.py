@@ -66,8 +66,8 @@ BROKEN: dict[str, Broken] = {
         "before it became a dead letter",
         [*crash(0, max_attempts=1, dead_letter="dead"), letter(1, 0, attempts=1), LEVEL_7],
     ),
-    "a record goes on killing": ("killer-unstopped", "have killed 4 members", crashes(4)),
-    "a search takes too long": ("killer-unstopped", "each may kill 4", crashes(5, at_once=16)),
+    "a record goes on killing": ("killer-unstopped", "has killed 4 members", crashes(4)),
+    "a search takes too long": ("killer-unstopped", "4 are allowed", crashes(5, at_once=16)),
 }
 
 ALLOWED: dict[str, list[Event]] = {

@@ -59,7 +59,11 @@ WANTED: dict[str, set[str]] = {
         "behind_a_silence",
         "key_moves_early",
     },
-    "the wrong record is blamed for a crash": {"blame_by_guess", "killer_never_alone"},
+    "the wrong record is blamed for a crash": {
+        "blame_by_guess",
+        "killer_never_alone",
+        "search_never_narrows",
+    },
     "compaction": {
         "keys_collide",
         "clean_part_skipped",
