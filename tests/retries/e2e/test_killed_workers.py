@@ -43,8 +43,16 @@ asyncio.run(main())
 @pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.usefixtures("released_tree")
-@pytest.mark.parametrize("release", [None, released.SIXTH_LEVEL], ids=["two handlers", "0.6"])
-def test_only_the_killer_becomes_a_dead_letter(tmp_path, release):
+@pytest.mark.parametrize(
+    ("release", "most"),
+    [
+        (None, 4),
+        (released.SIXTH_LEVEL, 3),
+        pytest.param(released.SEVENTH_LEVEL, 4, marks=pytest.mark.release),
+    ],
+    ids=["two handlers", "0.6", "0.7"],
+)
+def test_only_the_killer_becomes_a_dead_letter(tmp_path, release, most):
     environment = os.environ | (released.environment(released.source(release)) if release else {})
     with LocalCluster(tmp_path, size=1) as cluster, holdfast.connect_sync(cluster.endpoints) as bus:
         for topic, count in (("images", 60), ("payments", 6)):
@@ -54,6 +62,6 @@ def test_only_the_killer_becomes_a_dead_letter(tmp_path, release):
         crashes = 0
         while subprocess.run(command, env=environment, timeout=90, check=False).returncode:
             crashes += 1
-            assert crashes <= (3 if release else 4)
+            assert crashes <= most
         assert [letter.value for letter in bus.dead_letters("dead")] == [b"30"]
         assert bus.group("thumbs").redeliveries["death"] >= 2
