@@ -136,6 +136,7 @@ class MemberCalls(Calls):
         calls: int = 0,
         key_runs: bool = False,
         announces_suspects: bool = False,
+        is_only_handler: bool = False,
         must_exist: bool = False,
     ) -> bus_pb2.SubscribeStart:
         """Build the first message of a member."""
@@ -156,6 +157,7 @@ class MemberCalls(Calls):
             calls=calls,
             key_runs=key_runs,
             announces_suspects=announces_suspects,
+            is_only_handler=is_only_handler,
             must_exist=must_exist,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )

@@ -141,6 +141,7 @@ class Starter:
         def join_replay(offer: ReplayOffered) -> Runner:
             return self.start(handler.for_replays or handler, member.member_id, None, offer, runner)
 
+        process = self.process()
         member = self.join(
             options.group,
             options.definition(now_us),
@@ -159,6 +160,7 @@ class Starter:
             own_topics=True,
             key_runs=True,
             announces_suspects=True,
+            is_only_handler=len(beside) <= 1 and not process.runners,
             must_exist=True,
             on_event=heard,
             on_refusal=recover if replay is None else None,
@@ -167,8 +169,6 @@ class Starter:
             logger.info("group %s: starting %s on %s", options.group, handler.name, ", ".join(options.topics))
             for note in overruled_options(handler, peers):
                 event_log.warn_once(note)
-        process = self.process()
-        member.link.core.hello.is_only_handler = len(beside) <= 1 and not process.runners
         runner = self.make_runner(
             handler,
             member,
