@@ -194,7 +194,8 @@ class MemberSession:
             self._wake.clear()
             if session.ended is not None:
                 raise session.ended
-            message = self._next_control(news=self._news_due())
+            # A confirmation tells a stopping at-most-once member that no settled record is still to come.
+            message = self._next_control(news=self._news_due() and not self._live.owes(session))
             if message is None and self._asks:
                 if self._egress.full:
                     self._live.pass_on(session)
@@ -306,7 +307,7 @@ class MemberSession:
 
     def _serialise(self, fetched: Fetched) -> bytes:
         rest = bus_pb2.Delivery()
-        if self._dialect is None:
+        if self._dialect is None and not self._live.owes(self._session):
             self._live.carry_news(self._session, rest)
         if self._records:
             return plain_response(fetched, rest)
