@@ -200,16 +200,17 @@ def test_a_joined_member_holds_a_quarter_after_each_loss(ordering, kills, sizes)
     assert work(group, group.start()) == sizes
 
 
-def test_ten_kills_pause_a_process_for_one_record():
+@pytest.mark.parametrize(("kills", "expected"), [(2, 0), (10, 1)])
+def test_kills_pause_a_process_for_at_most_one_record(kills, expected):
     group = Group(records=8)
-    for _ in range(10):
+    for _ in range(kills):
         group.lose(group.start(**SHARING_WORKER))
     member, pauses = group.start(**SHARING_WORKER), 0
     for _ in range(8):
         pauses += member.session.holder.is_isolated
         member.ack(*member.handed)
         group.world.settle_down()
-    assert pauses == 1
+    assert pauses == expected
     assert group.world.settled("t", 0) == set(range(8))
 
 
