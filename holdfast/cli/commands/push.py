@@ -13,6 +13,7 @@ import holdfast
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
 from holdfast.cli.framework.times import parse_position, parse_seconds
 from holdfast.errors import FailedPreconditionError
+from holdfast.text.log_format import TextFormatter
 
 
 def push(
@@ -92,7 +93,9 @@ def push(
         bus.include(handler)
         await bus.run()
 
-    logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s")
+    log = logging.StreamHandler()
+    log.setFormatter(TextFormatter())
+    logging.basicConfig(level=logging.WARNING, handlers=[log])
     with_client(endpoints, deliver)
     if gone:
         raise FailedPreconditionError(
