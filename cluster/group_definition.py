@@ -189,12 +189,18 @@ def completed(message: bus_pb2.GroupDefinition, has: Definition | None = None) -
     """Return a caller's definition with the settings that follow from its other ones.
 
     The patterns leave out the dead-letter topic and, unless the caller names exclusions, what the group
-    leaves out now. The default of the longest pause is not shorter than the first pause.
+    leaves out now. The default of the longest pause is not shorter than the first pause. The rate limit
+    stays unless the caller gives another or 0, because clients before release 0.8 do not know it.
     """
     full = bus_pb2.GroupDefinition()
     full.CopyFrom(message)
     if has is not None and has.exclude and full.patterns and not full.HasField("exclude"):
         full.exclude.patterns.extend(has.exclude)
+    if has is not None and not full.HasField("rate_limit"):
+        full.rate_limit, full.rate_limit_seconds = has.rate_limit, has.rate_limit_seconds
+    if not full.rate_limit:
+        full.ClearField("rate_limit")
+        full.ClearField("rate_limit_seconds")
     dead = full.dead_letter_topic
     if dead and fits_any(dead, _patterns(full)) and not fits_any(dead, _exclude(full)):
         full.exclude.patterns.append(dead)

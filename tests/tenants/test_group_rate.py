@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 from holdfast import GroupDefinition, Record, Retry
+from holdfast.cluster.group_definition import check, completed
 from holdfast.cluster.state.later_fields import missing_feature
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
@@ -150,6 +151,12 @@ def test_a_new_leader_allows_one_extra_burst():
     member.connect(member.handed)
     world.advance(10)
     assert len(member.seen) == 2
+
+
+def test_a_client_that_knows_no_rate_limit_does_not_remove_it():
+    has = check(definition(rate_limit=5, rate_limit_seconds=60))
+    assert check(completed(definition(), has)) == has
+    assert check(completed(definition(rate_limit=0), has)) == check(definition())
 
 
 def test_the_limit_needs_feature_level_8():

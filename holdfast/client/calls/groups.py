@@ -315,6 +315,8 @@ class GroupCalls(Calls):
         request = groups_pb2.PutGroupRequest(
             name=name, definition=to_definition(definition, self._effects.wall_us()), **conditions
         )
+        if definition.rate_limit is None and not request.create_only:
+            request.definition.rate_limit = 0  # Without the field, the group would keep its limit.
         await check_filter_level(self._connected, request.definition, timeout)
         return from_group(await self._connected.call(Groups.PutGroup, request, timeout))
 
