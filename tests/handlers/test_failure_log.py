@@ -13,6 +13,7 @@ import pytest
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 
+from holdfast.client.consuming.record_states import Obstacle
 from holdfast.client.handlers import core as core_module
 from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.host import HandlerHost
@@ -347,6 +348,7 @@ async def test_a_record_that_is_taken_away_just_before_its_call_is_not_begun(sta
     connection = FakeConnection([record(5), record(6)])
     runner = await start(decorate(handle), connection)
     await eventually(lambda: runner.busy, interval=0)
+    connection.obstacle = lambda record: Obstacle.LOST if record.offset == 5 else None
     runner.hear(Lost("orders", 0, 5))
     await connection.until(1)
     assert begun == [6]

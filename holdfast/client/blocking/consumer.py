@@ -12,6 +12,7 @@ from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.blocking.timed import TIMED_OUT, TimedIterator, TimeLimit
 from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.membership import Membership
+from holdfast.client.consuming.record_states import Obstacle
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.types import Record
 
@@ -44,19 +45,18 @@ class SyncConsumer(ABC, Generic[_M]):
         return TimedIterator(self._records)
 
     def _records(self, limit: TimeLimit) -> Iterator[Record]:
-        consumer, member, may_begin = self._itself, self._membership, self._membership.may_begin
+        consumer, member = self._itself, self._membership
         try:
             while True:
-                has_leases = may_begin()
-                record = consumer._fetched.next() if has_leases else None
+                record, obstacle = consumer._fetched.next(member.obstacle)
                 if record is None:
-                    more = consumer._run(consumer._wait(limit, has_leases=has_leases))
+                    more = consumer._run(consumer._wait(limit, has_leases=obstacle is None))
                     if more is TIMED_OUT:
                         yield TIMED_OUT
                     elif not more:
                         return
-                elif member.max_lease_ms and member.is_overdue(record):
-                    consumer._run(consumer._release(record))
+                elif obstacle is not None:
+                    consumer._run(consumer._release(record, obstacle))
                 else:
                     yield settled_through(record, consumer)
                     if member.auto_ack:
@@ -68,8 +68,8 @@ class SyncConsumer(ABC, Generic[_M]):
         """Wait for records, or for the leases of those that are here; return False when no more will come."""
         return await limit.wait(self._fetch() if has_leases else self._membership.wait_for_leases())
 
-    async def _release(self, record: Record) -> None:
-        self._membership.release_overdue(record)
+    async def _release(self, record: Record, obstacle: Obstacle) -> None:
+        self._membership.give_back(record, obstacle)
 
     async def _fetch(self) -> bool:
         """Buffer the next records for the iterating threads; return False when no more will come."""

@@ -6,6 +6,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 
+from holdfast.client.consuming.record_states import UNCONFIRMED, Obstacle
 from holdfast.client.model.types import Record
 
 
@@ -24,10 +25,13 @@ class Fetched:
         with self._lock:
             self._records.extend(records)
 
-    def next(self) -> Record | None:
-        """Take the next record, or return None if more must be fetched."""
+    def next(self, ask: Callable[[Record], Obstacle | None]) -> tuple[Record | None, Obstacle | None]:
+        """Take the next record, if any, with its obstacle. A record whose lease is unconfirmed stays here."""
         with self._lock:
-            return self._records.popleft() if self._records else None
+            if not self._records:
+                return None, None
+            obstacle = ask(self._records[0])
+            return None if obstacle is UNCONFIRMED else self._records.popleft(), obstacle
 
     def withdraw(self, meant: Callable[[Record], bool]) -> list[Record]:
         """Take out such records."""

@@ -74,6 +74,8 @@ class InFlightRecords:
         #: The number of the last delivery: so far, before the last restore, and before the last change of
         #: this connection's assignment, which may have come from a seek.
         self._number = self._restored_at = self._reassigned_at = 0
+        #: The number of the last delivery before the application last lost a record, or 0.
+        self.lost_at = 0
 
     def judge(self, record: Record) -> tuple[Standing, Partition | None, Hold | None]:
         """Tell whether the delivery of a record still counts, and find its partition and state.
@@ -105,11 +107,15 @@ class InFlightRecords:
         self.open -= hold.state in _OPEN
         return hold
 
+    def _tell_lost(self, partition: Partition, offset: int) -> None:
+        self.lost_at = self._number
+        self._tell(Lost(*partition.place, offset))
+
     def _lose(self, partition: Partition, states: Container[State], first: int = 0) -> None:
         """Take the records in these states away from an offset on, and tell who works on them."""
         for offset in [at for at, hold in partition.records.items() if at >= first and hold.state in states]:
             if self._remove(partition, offset).state in _AT_WORK:
-                self._tell(Lost(*partition.place, offset))
+                self._tell_lost(partition, offset)
 
     # -- from the broker --------------------------------------------------------------
 
@@ -147,7 +153,7 @@ class InFlightRecords:
                 self.ack_late(partition, waiting.ticket, offset)
                 return
             if earlier.state is _BEGUN:
-                self._tell(Lost(*partition.place, offset))
+                self._tell_lost(partition, offset)
             elif earlier.state is _UNCLAIMED:
                 # An outcome of the copy that the application has kept still counts.
                 waiting = Hold(_WAITING, waiting.ticket, earlier.since)
@@ -249,7 +255,7 @@ class InFlightRecords:
             elif hold.state in (*_CLAIMS, State.DROPPED):
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
-                    self._tell(Lost(*partition.place, offset))
+                    self._tell_lost(partition, offset)
                 # A claim is also denied if its ack is stored. A plain subscriber's ack counts later.
                 is_void = comes_again if offset in granted else self._claims_work and not hold.was_sent
                 if is_void and hold.state is State.DECIDED and hold.verdict is ACK:
@@ -356,7 +362,7 @@ class InFlightRecords:
             for offset, later in partition.records.items() if self.in_order else ():
                 if offset > record.offset and later.state is _CLAIMED:
                     partition.records[offset] = Hold(State.DROPPED, later.ticket, later.since)
-                    self._tell(Lost(*partition.place, offset))
+                    self._tell_lost(partition, offset)
         elif hold.state in _OPEN:
             self._nack(partition, self._remove(partition, record.offset).ticket, record.offset, verdict)
         return hold.state is not _UNCLAIMED

@@ -22,7 +22,7 @@ from holdfast.client.consuming.deliveries import break_run, is_behind_break
 from holdfast.client.consuming.group_view import GroupView
 from holdfast.client.consuming.in_flight import InFlightRecords, Refused
 from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
-from holdfast.client.consuming.record_states import Hold, Obstacle, Partition
+from holdfast.client.consuming.record_states import UNCONFIRMED, Hold, Obstacle, Partition
 from holdfast.client.model import events
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record
@@ -159,35 +159,62 @@ class MemberCore:
         self._subscription = subscription
 
     def obstacle(self, record: Record) -> Obstacle | None:
-        """Return why work on a taken record may not begin now, or None if it may. Any thread may ask."""
+        """Return why work on a record may not begin now, or None if it may. Any thread may ask.
+
+        Every way of taking a record asks this, and so does whoever keeps a taken record waiting.
+        """
         if not self.leases.is_valid():
-            return Obstacle.UNCONFIRMED
-        if self.view.max_lease_ms and self.is_overdue(record):
+            return UNCONFIRMED
+        records, view = self._records, self.view
+        # The full test is slow, and a record that came after the last loss does not need it.
+        may_be_lost = records.lost_at and records.number_of(record, None) <= records.lost_at
+        if may_be_lost and not records.holds(record):
+            return Obstacle.LOST
+        if view.max_lease_ms and self.is_overdue(record):
             return Obstacle.OVERDUE
-        if self.view.is_ordered_by_key and is_behind_break(record):
+        if view.is_ordered_by_key and is_behind_break(record):
             return Obstacle.OUT_OF_ORDER
+        return None
+
+    def is_overdue(self, record: Record) -> bool:
+        """Tell whether a record has been here for the group's longest lease. Safe to call from any thread."""
+        if not self.view.max_lease_ms or type(source := record[SUBSCRIPTION_FIELD]) is not Delivery:
+            return False
+        return self.leases.wall_us() - source.sent_us >= self.view.max_lease_ms * 1000
+
+    def give_back(self, record: Record, obstacle: Obstacle) -> None:
+        """Release a taken record that has an obstacle, unless it is lost already."""
+        if obstacle is Obstacle.OVERDUE:
+            text = f"group {self.hello.group}: gives back records that have waited here for max_lease"
+            self.decisions.append(Warn(text))
+        if obstacle is not Obstacle.LOST:
+            self.nack(record, RELEASE)
+
+    def _next_record(self) -> Record | None:
+        """Return the next buffered record without taking it, and drop the deliveries that are used up."""
+        while self.queue:
+            if self._at < len(records := self.queue[0][3].records):
+                return records[self._at]
+            self.queue.popleft()
+            self._at = 0
         return None
 
     @property
     def takes_in_bulk(self) -> bool:
-        """Tell whether records can be taken without a look at each one's age, or at a limit."""
-        return self.credits.limit is None and not self.view.max_lease_ms
+        """Tell whether a record is buffered that may begin, and no limit counts the records."""
+        record = self._next_record()
+        return record is not None and self.credits.limit is None and self.obstacle(record) is None
 
     def take_one(self) -> Record | None:
-        """Take the next buffered record; return None if there is none."""
-        queue, records = self.queue, self.records
-        while queue and self.leases.is_valid():
-            partition, _, begun, delivered = queue[0]
-            if (at := self._at) == len(delivered.offsets):
-                queue.popleft()
-                self._at = 0
-                continue
-            self._at = at + 1
-            record = delivered.records[at]
+        """Take the next buffered record that may begin; return None if there is none."""
+        records = self.records
+        while (record := self._next_record()) and (obstacle := self.obstacle(record)) is not UNCONFIRMED:
+            partition, _, begun, _ = self.queue[0]
+            self._at += 1
             if not records.begin(partition, record.offset, begun):
                 break_run(record)
-            elif self.view.max_lease_ms and self.is_overdue(record):
-                self.release_overdue(record)
+            elif obstacle is not None:
+                self.give_back(record, obstacle)
             else:
                 if self.credits.limit is not None:
                     self.credits.limit -= 1
@@ -197,11 +224,11 @@ class MemberCore:
         return None
 
     def take_some(self, most: int) -> list[Record]:
-        """Take up to ``most`` buffered records, all from one delivery."""
-        if self.queue and self.takes_in_bulk and self.leases.is_valid():
+        """Take up to ``most`` buffered records, all from one delivery, so that they have the same age."""
+        if self.takes_in_bulk:
             partition, waiting, begun, delivered = self.queue[0]
             at, end = self._at, min(self._at + most, len(delivered.offsets))
-            if at < end and self.records.begin_all(partition, delivered.offsets[at:end], waiting, begun):
+            if self.records.begin_all(partition, delivered.offsets[at:end], waiting, begun):
                 self._at = end
                 if self._records.settled_before:
                     self.decisions.append(Signal.FLUSH_SOON)
@@ -211,8 +238,8 @@ class MemberCore:
 
     def iterate(self, reader: Reader) -> Iterator[Record]:
         """Take buffered records one by one, without the calls of ``take_one``, while ``takes_in_bulk``."""
-        queue, may_begin, credits = self.queue, self.leases.is_valid, self.credits
-        while queue and may_begin() and self.takes_in_bulk and not self.records.settled_before:
+        queue, view, credits, is_confirmed = self.queue, self.view, self.credits, self.leases.is_valid
+        while self.takes_in_bulk and not self.records.settled_before:
             partition, waiting, begun, delivered = front = queue[0]
             at, held = self._at, partition.records
             records, offsets = islice(delivered.records, at, None), islice(delivered.offsets, at, None)
@@ -225,23 +252,11 @@ class MemberCore:
                 yield record
                 if reader.auto_ack:
                     reader.ack(record)
-                if self._at != at or queue[0] is not front or credits.limit is not None or not may_begin():
-                    break  # Another task took records, the connection broke, or the process paused.
-            else:
-                queue.popleft()
-                self._at = 0
-
-    def is_overdue(self, record: Record) -> bool:
-        """Tell whether a record has been here for the group's longest lease. Safe to call from any thread."""
-        if not self.view.max_lease_ms or type(source := record[SUBSCRIPTION_FIELD]) is not Delivery:
-            return False
-        return self.leases.wall_us() - source.sent_us >= self.view.max_lease_ms * 1000
-
-    def release_overdue(self, record: Record) -> None:
-        """Give an overdue record back, with a warning."""
-        text = f"group {self.hello.group}: gives back records that have waited here for max_lease"
-        self.decisions.append(Warn(text))
-        self.nack(record, RELEASE)
+                if self._at != at or queue[0] is not front or credits.limit is not None:
+                    break  # Another task took records, the connection broke, or the application set a limit.
+                # Only time brings new obstacles here. Asking for each record would make this loop 20% slower.
+                if (view.max_lease_ms or not is_confirmed()) and not self.takes_in_bulk:
+                    break
 
     def nack(self, record: Record, verdict: Verdict) -> None:
         """Take an outcome that is not an ack."""

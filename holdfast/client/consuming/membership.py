@@ -12,7 +12,7 @@ from holdfast.client.consuming.iterators import Chained
 from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.member_core import Phase
 from holdfast.client.consuming.readers import Readers
-from holdfast.client.consuming.record_states import Standing
+from holdfast.client.consuming.record_states import Obstacle, Standing
 from holdfast.client.consuming.settles import milliseconds
 from holdfast.client.model.handler_errors import MAX_DELAY
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count, check_least
@@ -208,11 +208,15 @@ class Membership:
 
     def is_overdue(self, record: Record) -> bool:
         """Tell whether a record has been here for the group's longest lease. Safe to call from any thread."""
-        return self._core.view.max_lease_ms > 0 and self._core.is_overdue(record)
+        return self._core.is_overdue(record)
 
     def release_overdue(self, record: Record) -> None:
         """Give an overdue record back, with a warning."""
-        self._core.release_overdue(record)
+        self.give_back(record, Obstacle.OVERDUE)
+
+    def give_back(self, record: Record, obstacle: Obstacle) -> None:
+        """Release a taken record that has an obstacle, unless it is lost already."""
+        self._core.give_back(record, obstacle)
         self.link.carry_out()
 
     async def wait_for_leases(self) -> bool:

@@ -57,11 +57,16 @@ class Standing(Enum):
 
 
 class Obstacle(Enum):
-    """Says why work on a record that the application has taken may not begin, in words for a log line."""
+    """Says why work on a record may not begin, in words for a log line."""
 
     UNCONFIRMED = "is not begun until the leader confirms its lease"
+    LOST = "is not begun, because a record of the call was taken from this member"
     OVERDUE = "is given back, because it has waited here for the group's max_lease"
     OUT_OF_ORDER = "is given back, because an earlier record of its key has to come first"
+
+
+#: In Python 3.11, reading a member of an Enum costs as much as a call.
+UNCONFIRMED = Obstacle.UNCONFIRMED
 
 
 @dataclass(slots=True, eq=False)

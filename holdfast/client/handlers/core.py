@@ -510,11 +510,12 @@ class RunnerCore:
         out: list[Decision],
         apart: Mapping[Job, BaseException],
     ) -> None:
-        is_unconfirmed = isinstance(error, NotBegun) and error.obstacle is Obstacle.UNCONFIRMED
-        self.awaits_leases |= is_unconfirmed
+        obstacle = error.obstacle if isinstance(error, NotBegun) else None
+        self.awaits_leases |= obstacle is Obstacle.UNCONFIRMED
+        may_stay = obstacle in (Obstacle.UNCONFIRMED, Obstacle.LOST) and call.batch[0] is not self._suspect
         if self.halves(call, error):
             self._put_back(call, out, in_halves=True)
-        elif is_unconfirmed and self._flow_control.flows and call.batch[0] is not self._suspect:
+        elif may_stay and self._flow_control.flows:
             # The records stay here, because brokers count many releases of a record as a failure.
             self._put_back(call, out, in_halves=False)
         else:

@@ -15,14 +15,12 @@ from typing import Any
 from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.consuming.record_states import Obstacle
 from holdfast.client.handlers.calls import Calls
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.failure_log import FailureLog
 from holdfast.client.handlers.hooks import LEAST, Hooks, Partition
 from holdfast.client.handlers.invoking import Apart, Invoking, OpenTransaction
 from holdfast.client.handlers.job import (
-    LOST,
     Assign,
     Begin,
     Call,
@@ -508,8 +506,7 @@ class Runner:
     def _check(self, call: Call) -> None:
         """End a call before it begins if the member names an obstacle for one of its records."""
         for each in call.batch:
-            obstacle = Obstacle.UNCONFIRMED if each.state is LOST else self._member.obstacle(each.record)
-            if obstacle is not None:
+            if (obstacle := self._member.obstacle(each.record)) is not None:
                 raise NotBegun(obstacle)
 
     async def _wait_for_leases(self) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 import holdfast
 from holdfast.client.consuming.lease_clock import LeaseClock
-from holdfast.client.consuming.membership import Membership
+from holdfast.client.consuming.member_core import MemberCore
 from tests.support.brokers import single
 
 
@@ -57,7 +57,7 @@ async def test_a_blocking_member_gives_an_overdue_record_back(tmp_path, monkeypa
             with bus.join("g", holdfast.GroupDefinition(topics="t", max_lease=600)) as member:
                 records = iter(member)
                 next(records).ack()
-                monkeypatch.setattr(Membership, "is_overdue", lambda *_: overdue and overdue.pop())
+                monkeypatch.setattr(MemberCore, "is_overdue", lambda *_: overdue and overdue.pop())
                 return [next(records) for _ in range(2)]
 
     async with single(tmp_path) as (broker, _):
