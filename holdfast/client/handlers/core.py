@@ -12,7 +12,7 @@ whole batch, and may give up a record for another's fault. JetStream leaves this
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from enum import Enum
 from types import MappingProxyType
 
@@ -520,8 +520,19 @@ class RunnerCore:
             self._put_back(call, out, in_halves=False)
         else:
             verdict = self._verdicts.of(call, error, stopping=self._phase is not _RUNNING)
+            if verdict.outcome is Outcome.ACK and self._options.semantics == "exactly_once":
+                self._consume(call, now, out, apart)
+                return
             is_refused = isinstance(error, RetryLater) and not error.opens_breaker
             self._conclude(call, verdict, now, out, apart, is_refused=is_refused)
+
+    def _consume(self, call: Call, now: float, out: list[Decision], apart: Container[Job]) -> None:
+        """Follow a failed call with a transaction that only consumes its records, in place of an ack."""
+        self._working -= len(call.batch)
+        for job in call.batch:
+            if job not in apart:
+                job.skip, job.verdict = True, ACK
+        out.append(self._begin(call.batch, now))
 
     def _put_back(self, call: Call, out: list[Decision], *, in_halves: bool) -> None:
         """Queue the unsettled records of a call again. No attempt is charged."""

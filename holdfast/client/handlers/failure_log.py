@@ -24,9 +24,8 @@ from holdfast.common.tenants import tenant_in
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview
 
-#: A failed record is acknowledged only in an at-most-once group.
 _OUTCOMES = {
-    Outcome.ACK: "lost",
+    Outcome.ACK: "acknowledged",
     Outcome.RETRY: "retry",
     Outcome.REJECT: "dead_letter",
     Outcome.PARK: "parked",
@@ -108,7 +107,7 @@ class FailureLog:
             say(logging.WARNING, "the transaction of %s failed; it %s: %s", fate, error)
         elif isinstance(error, RecordTaken):
             say(logging.INFO, "%s is settled, or another member's: nothing was committed: %s", error)
-        elif verdict.outcome is Outcome.ACK:
+        elif self._options.settled_before:
             say(logging.ERROR, "%s failed")  # The core logs the loss of an at-most-once record.
         elif explicit(error) is not None:
             say(logging.INFO, "%s %s, as the handler asked: %s", fate, verdict.error)
@@ -179,6 +178,8 @@ class FailureLog:
 
     def _outcome(self, record: Record, verdict: Verdict) -> str:
         """Name what becomes of a failed record, for the field ``outcome``."""
+        if self._options.settled_before:
+            return "lost"
         is_last = 0 < self._policy.attempts <= record.attempt
         return _OUTCOMES[Outcome.REJECT if verdict.outcome is Outcome.RETRY and is_last else verdict.outcome]
 
@@ -196,7 +197,7 @@ class FailureLog:
         outcome = Outcome.RELEASE if verdict is None else verdict.outcome
         delay = None if verdict is None else verdict.delay
         if outcome is Outcome.ACK:
-            return "is lost"
+            return "is lost" if self._options.settled_before else "is acknowledged, as classify asked"
         if outcome is Outcome.REJECT:
             return f"goes to {policy.dead_letter}"
         if outcome is Outcome.PARK:

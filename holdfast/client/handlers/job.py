@@ -65,7 +65,7 @@ class Job:
         most: the size of the largest batch that may contain the record.
         since: the monotonic time of the record's arrival.
         handler: the handler of the record's type, if the member has several.
-        skip: only a transaction is due: the record is redriven for another group, or its type is unknown.
+        skip: only a transaction is due, as for another group's redriven record, or for an unknown type.
     """
 
     __slots__ = ("handler", "most", "number", "queue_id", "record", "since", "skip", "state", "verdict")
@@ -84,7 +84,7 @@ class Job:
         self.state = OPEN
         #: The job's place in the order of arrival.
         self.number = 0
-        #: The outcome that the runner has reported.
+        #: The outcome that the runner has decided on.
         self.verdict: Verdict | None = None
 
     @property

@@ -76,7 +76,9 @@ class Verdicts:
         if isinstance(error, asyncio.CancelledError) and (call.lost or stopping):
             return RELEASE
         options = call.options(self._options)
-        verdict = classify(error, options.fatal, options.classify)
+        # If the transaction for an ACK of the user's rule fails, that rule could ask for another for ever.
+        is_second = any(job.verdict is ACK for job in call.batch)
+        verdict = classify(error, options.fatal, None if is_second else options.classify)
         if call.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
             # The handler accepts deletions, so prefix the error, or the broker would skip this deletion.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
