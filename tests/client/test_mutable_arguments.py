@@ -106,3 +106,44 @@ async def test_definitions_filters_and_clients_keep_their_own_lists():
     for given in (topics, offsets, endpoints):
         given.clear()
     assert (made[0].topics, made[1].offsets, made[2]._endpoints) == (["a"], [1], ["broker.invalid:1"])
+
+
+async def begun(call):
+    """Return a task that has run a call up to its first wait."""
+    task = asyncio.create_task(call)
+    await asyncio.sleep(0)
+    assert not task.done()
+    return task
+
+
+async def test_skip_records_takes_its_offsets_when_it_begins(client, test):
+    await client.create_topic("a", partitions=1)
+    await client.publish_many("a", [b"0", b"1"])
+    await client.create_group("g", GroupDefinition(topics="a", ordering="none"))
+    task = await begun(client.skip_records("g", "a", 0, offsets := [0]))
+    offsets.append(1)
+    await task
+    assert (await client.group("g")).partitions[0].floor == 1
+
+
+async def test_restore_parked_takes_its_places_when_it_begins(client, test, monkeypatch):
+    @client.subscriber("a", group="g", ordering="none")
+    async def park(record: holdfast.Record) -> None:
+        raise holdfast.ParkRecord
+
+    await client.create_topic("a", partitions=1)
+    await client.publish_many("a", [b"0", b"1"])
+    await test.settle()
+    # Only a call for a named replay waits before it reads the places.
+    monkeypatch.setattr("holdfast.client.calls.groups.check_replay_exists", lambda *_: asyncio.sleep(0))
+    task = await begun(client.restore_parked("g", places := [("a", 0, 0)], discard=True))
+    places.append(("a", 0, 1))
+    assert await task == 1
+
+
+async def test_check_schema_takes_its_start_and_end_when_it_begins(client, test):
+    await client.create_topic("a", partitions=1)
+    await client.publish_many("a", [b"0", b"1", b"2"])
+    task = await begun(client.check_schema("a", int, start=(start := {0: 1}), end=(end := {0: 2})))
+    start[0], end[0] = 0, 3
+    assert (await task).checked == 1
