@@ -1,11 +1,14 @@
 """An orderly stop loses no record of an at-most-once group, on three brokers in virtual time."""
 
 import asyncio
+from contextlib import aclosing
 
 import pytest
 
 from holdfast import Record
 from holdfast.cluster.levels import LATEST
+from holdfast.rpc.overload.egress import EgressStream
+from holdfast.rpc.services.consume.member_session import MemberSession
 from tests.support.sim_callers import OPTIONS
 from tests.support.sim_stage import Stage
 
@@ -20,6 +23,41 @@ def run(stage, story):
             return await story(bus)
 
     return stage.until(process.loop.create_task(main()))
+
+
+@pytest.fixture
+def slow_streams(monkeypatch):
+    """Let brokers pause after each message, and give each delivery one record, so that many are owed."""
+    messages = MemberSession.messages
+
+    async def slowly(self):
+        async with aclosing(messages(self)) as source:
+            async for message in source:
+                yield message
+                await asyncio.sleep(0.2)
+
+    monkeypatch.setattr(MemberSession, "messages", slowly)
+    monkeypatch.setattr(EgressStream, "allowance", lambda *_: 1)
+
+
+def test_a_stop_handles_the_records_of_a_slow_broker(slow_streams):
+    stage, handled = Stage(level=LATEST), []
+
+    async def work(bus):
+        @bus.subscriber("mails", group="g", semantics="at_most_once", ordering="none", prefetch=16)
+        async def send(record: Record) -> None:
+            handled.append(record.offset)
+
+        await bus.create_topic("mails", partitions=1)
+        running = asyncio.create_task(bus.run(signals=False))
+        await asyncio.sleep(2)
+        await bus.publish_many("mails", [b"x" * 1000] * 100)
+        await asyncio.sleep(0.01)
+        bus.stop()
+        await running
+        return (await bus.group("g")).partitions[0].floor
+
+    assert run(stage, work) == len(handled) > 0
 
 
 @pytest.mark.parametrize("ordering", ["none", "partition"])

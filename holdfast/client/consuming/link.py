@@ -28,6 +28,7 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
 
+#: An older broker gets this long to send the at-most-once records that its confirmation has overtaken.
 _SILENCE_SECONDS = 0.05
 
 #: Removes the cause of a refused join, and returns the definition to join with next, or else None. The
@@ -199,7 +200,7 @@ class Link(ABC):
         core = self.core
         await self._until(lambda: core.is_assigned or not core.credits.granted)
         # The first request may overtake the pause. The second is answered once the last records are settled.
-        # A broker may send confirmations ahead of deliveries, so the third follows a silence.
+        # Only brokers before release 0.8 send that answer ahead of the records, so for them a third follows.
         for silence in (0.0, 0.0, _SILENCE_SECONDS):
             await asyncio.sleep(silence)
             core.follow_writes()
