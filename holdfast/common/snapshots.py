@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import MappingView, MutableMapping, MutableSequence, MutableSet
-from copy import copy
 from typing import TypeVar, cast
 
 _T = TypeVar("_T")
 
 
 def snapshot(value: _T) -> _T:
-    """Return a shallow copy of a list, set, dict or view of a dict, and any other value as it is."""
-    if isinstance(value, MappingView):
-        return cast(_T, list(value))  # type: ignore[call-overload]
-    return copy(value) if isinstance(value, MutableSequence | MutableSet | MutableMapping) else value
+    """Return a shallow copy of a mutable container or of a dict's view, and any other value as it is."""
+    if isinstance(value, list | set | bytearray):
+        return cast(_T, value.copy())
+    # ``copy.copy`` would refuse some other containers, such as those of protobuf messages.
+    if isinstance(value, MutableMapping):
+        return cast(_T, dict(value))
+    if isinstance(value, MutableSequence | MutableSet | MappingView):
+        return cast(_T, list(value))  # type: ignore[arg-type]
+    return value

@@ -11,6 +11,7 @@ from holdfast import Appender, DeadLetterFilter, GroupDefinition, NewRecord
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow import scan
 from holdfast.testing import TestBus
+from holdfast.v1 import bus_pb2
 
 pytestmark = pytest.mark.slow
 
@@ -106,6 +107,10 @@ async def test_definitions_filters_and_clients_keep_their_own_lists():
     for given in (topics, offsets, endpoints):
         given.clear()
     assert (made[0].topics, made[1].offsets, made[2]._endpoints) == (["a"], [1], ["broker.invalid:1"])
+
+
+def test_a_definition_takes_the_topics_of_a_protobuf_message():
+    assert GroupDefinition(topics=bus_pb2.SubscribeStart(topics=["a"]).topics).topics == ["a"]
 
 
 async def begun(call):
