@@ -81,11 +81,6 @@ class NewRecord:
 Groups = dict[int, list[NewRecord]]
 
 
-async def _connection_of(client: Client) -> Connection:
-    """Return a client's connection, which only the client's own event loop may ask for."""
-    return client._connected
-
-
 class Appender:
     """Loads records into a topic so that a failed load can resume, as ``holdfast publish`` does.
 
@@ -118,9 +113,7 @@ class Appender:
     ) -> None:
         self._priority: Any = 0 if priority is None else int(parse_priority(priority))
         self._threaded = bus._inner if isinstance(bus, SyncClient) else None
-        self._connection: Connection = (
-            bus._run(_connection_of(bus._client)) if isinstance(bus, SyncClient) else bus._connected
-        )
+        self._client = bus._client if isinstance(bus, SyncClient) else bus
         self._turn = asyncio.Lock()
         self._topic = topic
         self._source = source
@@ -129,11 +122,15 @@ class Appender:
         self._partition = partition
         self._partitions = 0
         self._key_seconds = 0.0
-        self._producer_id = self._connection.effects.producer_id()
+        self._producer_id = self._client._effects.producer_id()
         self._sequences: dict[int, int] = {}
         self._turns = count(self._producer_id)
         self._leader: Endpoint | None = None
         self.done = self.doubtful = self.repeated = 0
+
+    @property
+    def _connection(self) -> Connection:
+        return self._client._connected
 
     async def append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
         """Store records in their order, and return the places of the new ones.

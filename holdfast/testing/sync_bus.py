@@ -73,6 +73,7 @@ class SyncTestBus:
             loop.call(run_calls_with, self._caller.submit)
             check_manager("lifespan", client.lifespan, plain="the client")
             stack.enter_context(client._inner.borrowing(loop))
+            stack.push(client)
             if client.lifespan is not None:
                 # The bus opens the lifespan, so `run` must not open it again.
                 stack.callback(setattr, client, "lifespan", client.lifespan)

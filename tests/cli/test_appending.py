@@ -101,7 +101,8 @@ def events(count: int, bad: int | None = None) -> list[Event]:
 
 
 def appender(broker: Broker, timeout: float = 30.0, **options: Any) -> Appender:
-    return Appender(SimpleNamespace(_connected=broker), "t", source="orders.csv", timeout=timeout, **options)  # type: ignore[arg-type]
+    client = SimpleNamespace(_connected=broker, _effects=broker.effects)
+    return Appender(client, "t", source="orders.csv", timeout=timeout, **options)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("bad", [0, 1, 499, 998, 999])

@@ -50,7 +50,7 @@ class SyncConsumer(ABC, Generic[_M]):
             while True:
                 record, obstacle = consumer._fetched.next(member.obstacle)
                 if record is None:
-                    more = consumer._run(consumer._wait(limit, has_leases=obstacle is None))
+                    more = consumer._run(consumer._wait(limit, obstacle))
                     if more is TIMED_OUT:
                         yield TIMED_OUT
                     elif not more:
@@ -64,9 +64,9 @@ class SyncConsumer(ABC, Generic[_M]):
         finally:
             del self  # A notebook keeps the last traceback, which must not keep the handle alive.
 
-    async def _wait(self, limit: TimeLimit, *, has_leases: bool) -> object:
+    async def _wait(self, limit: TimeLimit, obstacle: Obstacle | None) -> object:
         """Wait for records, or for the leases of those that are here; return False when no more will come."""
-        return await limit.wait(self._fetch() if has_leases else self._membership.wait_for_leases())
+        return await limit.wait(self._fetch() if obstacle is None else self._membership.wait_for_leases())
 
     async def _release(self, record: Record, obstacle: Obstacle) -> None:
         self._membership.give_back(record, obstacle)

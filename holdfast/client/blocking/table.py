@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Self, TypeVar
 
 from holdfast.client.blocking.threaded import ThreadedClient
-from holdfast.client.blocking.timed import TimedIterator, TimeLimit
+from holdfast.client.blocking.timed import TimedIterator
 from holdfast.client.model.inputs import Key
 from holdfast.client.model.times import Duration
 from holdfast.client.tables.rows import Rows, RowsView
@@ -60,14 +60,10 @@ class SyncTable(RowsView[_V]):
 
         changes = self._inner.run(begin())
         # Unlike a generator, this iterator can go on after a value that does not decode.
-        return TimedIterator(lambda limit: iter(lambda: self._inner.run(_take(changes, limit)), None))
+        return TimedIterator(lambda limit: iter(lambda: self._inner.run(limit.next_of(changes)), None))
 
     def __repr__(self) -> str:
         return f"Sync{self._table!r}"
 
     def _rows(self) -> Rows:
         return self._table._rows()
-
-
-async def _take(items: AsyncIterator[object], limit: TimeLimit) -> Any:
-    return await limit.wait(anext(items, None))

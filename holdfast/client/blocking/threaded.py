@@ -102,7 +102,7 @@ class ThreadedClient:
 
     @contextmanager
     def borrowing(self, thread: LoopThread) -> Iterator[None]:
-        """Run on the thread of a ``TestBus``, which opens the asynchronous client. End as a closed client.
+        """Run on the thread of a ``TestBus``, which opens the asynchronous client. The block closes it.
 
         Raises:
             FailedPreconditionError: the client is open.
@@ -111,15 +111,10 @@ class ThreadedClient:
             raise FailedPreconditionError("the client is open: close it, or use connect_sync(lazy=True)")
         self._reset()
         self._thread = self._started = self._borrowed = thread
-        failed = True
         try:
             yield
-            failed = False
         finally:
-            try:
-                self.close(failed=failed)
-            finally:
-                self._borrowed = None
+            self._borrowed = None
 
     def _stop(self, thread: LoopThread) -> None:
         if thread is not self._borrowed:
@@ -178,13 +173,10 @@ class ThreadedClient:
 
     def iterate(self, items: AsyncGenerator[_T, None], limit: TimeLimit | None = None) -> Iterator[_T]:
         """Yield the items of a generator that runs on the client's thread, and close the generator."""
-
-        async def take() -> _T | None:
-            return await (limit.wait(anext(items, None)) if limit else anext(items, None))
-
         self.check_open()
+        limit = limit or TimeLimit()
         try:
-            while (item := self.run(take())) is not None:
+            while (item := self.run(limit.next_of(items))) is not None:
                 yield item
         finally:
             if self._thread is not None and self._thread.running:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Generator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
 from typing import Any, TypeVar
 
 from holdfast.client.model.times import Duration, to_wait
@@ -37,6 +37,10 @@ class TimeLimit:
             if limit.expired():
                 return TIMED_OUT
             raise
+
+    async def next_of(self, items: AsyncIterator[Any]) -> Any:
+        """Return the next item, None after the last one, or ``TIMED_OUT``."""
+        return await self.wait(anext(items, None))
 
 
 class TimedIterator(Iterator[_T_co]):
