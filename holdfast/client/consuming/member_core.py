@@ -260,11 +260,12 @@ class MemberCore:
 
     def nack(self, record: Record, verdict: Verdict) -> None:
         """Take an outcome that is not an ack."""
-        break_run(record)
         if self.records.settled_before:
             error = FailedPreconditionError("records of an at-most-once group are settled before they come")
             self.decisions.append(events.AckRefused(*record[:3], record.offset, error))
-        elif self.records.report(record, verdict):
+            return
+        break_run(record)
+        if self.records.report(record, verdict):
             self.decisions.append(Signal.FLUSH_SOON)
 
     def pause(self, *, breaker: bool) -> None:

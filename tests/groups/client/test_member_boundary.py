@@ -78,3 +78,12 @@ async def test_each_way_of_taking_gives_overdue_records_back(way):
     else:
         assert (await anext(records) if way == "iterate" else member.take_one()).offset == 3
     assert [each.offset for each in member.say().nacks] == [1, 2]
+
+
+async def test_a_refused_nack_of_an_at_most_once_record_holds_no_later_record_back():
+    member = Member()
+    member.connect(0, semantics=bus_pb2.SEMANTICS_AT_MOST_ONCE, ordering=bus_pb2.ORDERING_KEY)
+    member.hand(0, 0, 1)
+    first, second = (member.take_one()._replace(key=b"a") for _ in range(2))
+    first.nack()
+    assert member.obstacle(second) is None
