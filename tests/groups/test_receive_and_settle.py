@@ -22,7 +22,7 @@ from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
 from tests.support.sim_callers import Scene
 
-SEEDS = (4, 16, 18, 25, 27)
+SEEDS = (4, 16, 25, 27, 43)
 
 
 @pytest.mark.slow

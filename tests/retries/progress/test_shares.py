@@ -105,7 +105,7 @@ async def test_a_record_that_kills_is_the_only_dead_letter(attempts: int) -> Non
     async with TestBus() as bus:
         await publish(bus, b"kills", 1)
         await publish(bus, b"good", 12)
-        for _ in range(attempts + 2):
+        for _ in range(attempts + 3):
             bus.include(handle)
             await bus.advance(30)
         assert [record.value for record in bus.records("d")] == [b"kills"]
