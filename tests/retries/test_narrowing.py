@@ -106,6 +106,14 @@ async def test_kills_slow_a_healthy_worker_within_the_bounds(options):
         assert await Worker(rounds=1, seconds=(2, 2), **options).run(kills) < 2 * bound + 0.5, kills
 
 
+@pytest.mark.parametrize("ordering", ["none", "key"])
+async def test_suspects_do_not_wait_behind_a_backlog(ordering):
+    worker = Worker(rounds=8, seconds=(2, 2), concurrency=8, ordering=ordering)
+    await worker.run(kills=2)
+    began = min(worker.ended.values()) - 2
+    assert max(worker.ended[number] for number in range(8)) - began < 2 * 4 + 0.5
+
+
 @pytest.mark.parametrize("options", KINDS.values(), ids=KINDS)
 async def test_a_killer_costs_one_more_crash_for_each_factor_of_four(options):
     assert await crashes(seconds=(1, 3), **options) == ATTEMPTS + (3 if options else 2)
