@@ -6,6 +6,7 @@ wanted=$1
 venv=$2
 packages=$3
 say() { printf '%s\n' "$*" >&2; }
+step() { "$(dirname "$0")/step.sh" "$@"; }
 new_enough() { command -v "$1" >/dev/null 2>&1 && "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
 
 python=
@@ -21,15 +22,15 @@ fi
 # A virtual environment needs pip, which Debian and Ubuntu package apart (python3-venv); a system
 # pip or virtualenv will do as well.
 if ! "$venv/bin/python" -m pip --version >/dev/null 2>&1; then
-  say "making $venv with $("$python" --version)"
+  making="making $venv with $("$python" --version)"
   rm -rf "$venv"
-  if "$python" -c 'import ensurepip, venv' >/dev/null 2>&1 && "$python" -m venv "$venv" >/dev/null; then
+  if "$python" -c 'import ensurepip, venv' >/dev/null 2>&1 && step "$making" "$python" -m venv "$venv"; then
     :
   elif "$python" -m virtualenv --version >/dev/null 2>&1; then
     rm -rf "$venv"
-    "$python" -m virtualenv -q "$venv"
+    step "$making" "$python" -m virtualenv "$venv"
   elif "$python" -m pip --version >/dev/null 2>&1 && "$python" -m venv --without-pip "$venv"; then
-    "$python" -m pip --python "$venv/bin/python" install -q --disable-pip-version-check pip
+    step "$making" "$python" -m pip --python "$venv/bin/python" install --disable-pip-version-check pip
   else
     rm -rf "$venv"
     version=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -42,7 +43,7 @@ fi
 install() {
   text=$1
   shift
-  "$(dirname "$0")/step.sh" "$text" "$venv/bin/python" -m pip install --disable-pip-version-check --no-input \
+  step "$text" "$venv/bin/python" -m pip install --disable-pip-version-check --no-input \
     --constraint constraints.txt "$@"
 }
 

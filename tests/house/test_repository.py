@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -111,3 +113,14 @@ def test_the_newest_feature_level_is_that_of_this_release() -> None:
     releases = [Version(level.release) for level in LEVELS]
     assert releases == sorted(releases)
     assert releases[-1] <= Version(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"])
+
+
+def test_the_demo_installs_no_tools_for_development():
+    environment = {"PATH": os.environ["PATH"]}  # This keeps the options of an outer make away.
+
+    def planned(target):
+        # -B plans each step as in a fresh clone, and -n runs none.
+        return subprocess.check_output(["make", "-nB", target], cwd=ROOT, env=environment, text=True)
+
+    assert re.findall(r"make-venv.sh .* (\w+)", planned("demo")) == ["runtime"]
+    assert re.findall(r"make-venv.sh .* (\w+)", planned("test-quick")) == ["dev"]
