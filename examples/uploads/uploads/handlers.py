@@ -9,7 +9,7 @@ from holdfast.integrations.django import subscriber
 from . import translator
 from .models import Charge, Upload
 
-STEP = {"ordering": "key", "retry": Retry(attempts=3), "dead_letter": "uploads.dead", "timeout": 300}
+STEP = {"ordering": "key", "retry": Retry(attempts=7), "dead_letter": "uploads.dead", "timeout": 300}
 SHARED_API = {"concurrency": 4, "fair_by": "customer", "rate_limit": "120/m"}
 
 
