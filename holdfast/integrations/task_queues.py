@@ -17,11 +17,9 @@ from holdfast.errors import (
     ConfigurationError,
     GroupConflictError,
     PermissionDeniedError,
-    RecordTooLargeError,
     UnknownGroupError,
     UnknownTopicError,
 )
-from holdfast.records import DEFAULT_LIMITS
 from holdfast.text.durations import parse_duration_us
 
 logger = logging.getLogger("holdfast.integrations")
@@ -192,17 +190,6 @@ class TaskQueues:
                 timedelta(seconds=round(age)),
                 timedelta(milliseconds=topic.retention_ms),
             )
-
-
-def check_size(bus: SyncClient, topic: str, size: int, *, delayed: bool = False) -> None:
-    """Refuse a record that the brokers would refuse after the commit. Only a large one needs a broker."""
-    limit, advice = DEFAULT_LIMITS.max_record_bytes, "pass an id in place of the data"
-    if size > limit and not delayed:
-        advice += f", or raise the limit with `holdfast topic update {topic} --max-record SIZE`"
-        with suppress(UnknownTopicError):
-            limit = bus.topic(topic).max_record_bytes or limit
-    if size > limit:
-        raise RecordTooLargeError(f"a record of {size} bytes is over the limit of {limit} bytes: {advice}")
 
 
 def valid_name(text: str) -> str:

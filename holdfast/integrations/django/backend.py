@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import time
+import threading
 import uuid
 from collections.abc import Callable
 from dataclasses import fields
@@ -14,15 +14,17 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
+from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.django import project
 from holdfast.integrations.django.database import open_transactions
 from holdfast.integrations.django.events import publish
 from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
-from holdfast.integrations.task_queues import QueueOptions, TaskQueues, check_size, shared_client
-from holdfast.records import DEFAULT_LIMITS
+from holdfast.integrations.task_queues import QueueOptions, TaskQueues, logger, shared_client
 
 #: Django makes a backend for each thread or request. Those with equal options share what they declared.
 _queues: dict[str, TaskQueues] = {}
+#: Holds the id of the thread's latest task, and the refusal of an earlier task of the same transaction.
+_latest = threading.local()
 
 
 class Backend(BaseTaskBackend):
@@ -69,16 +71,12 @@ class Backend(BaseTaskBackend):
         if at is not None and self.uses_outbox:
             call["run_after"] = at.isoformat()  # The outbox has no delays, so the worker delays the task.
         value = json.dumps(call, allow_nan=False)
-        is_stored_later = self.uses_outbox or (self._on_commit and open_transactions())
-        # A smaller task must not make the backend connect before the commit.
-        if is_stored_later and len(value) > DEFAULT_LIMITS.max_record_bytes:
-            queues, delayed = self.task_queues, at is not None and at.timestamp() > time.time()
-            check_size(queues.bus, queues.topic(task.queue_name), len(value), delayed=delayed)
         if self.uses_outbox:
             publish(self.task_queues.topic(task.queue_name), value)
             _after_commits(partial(self._announce_stored, result))
         elif self._on_commit:
-            _after_commits(partial(self._store, result, value, at))
+            _latest.task_id, _latest.refusal = result.id, None
+            _after_commits(partial(self._store_committed, result, value, at))
         else:
             self._store(result, value, at)
         return result
@@ -110,6 +108,17 @@ class Backend(BaseTaskBackend):
     def _store(self, result: Any, value: str, at: datetime | None) -> None:
         self.task_queues.put(result.task.queue_name, value, at=at, task_id=result.id)
         self._announce_stored(result)
+
+    def _store_committed(self, result: Any, value: str, at: datetime | None) -> None:
+        """Store a task, but raise a refusal only after the last task, because Django would drop the rest."""
+        try:
+            self._store(result, value, at)
+        except InvalidArgumentError as error:
+            # The last task may have been rolled back with its savepoint, and then nothing raises the error.
+            logger.error("task %s (%s) is not stored: %s", result.task.module_path, result.id, error)
+            _latest.refusal = error
+        if _latest.task_id == result.id and _latest.refusal is not None:
+            raise _latest.refusal
 
     def _announce_stored(self, result: Any) -> None:
         self.announce(signals.task_enqueued, result, enqueued_at=timezone.now())

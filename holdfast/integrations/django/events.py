@@ -19,7 +19,6 @@ from django.utils.module_loading import module_has_submodule
 from holdfast import Context, Handler, Record
 from holdfast.integrations.django.database import Inbox, Outbox
 from holdfast.integrations.django.project import fresh_connections, project_client
-from holdfast.integrations.task_queues import check_size
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -39,12 +38,10 @@ def publish(
     """Store a record in the outbox, as part of the current transaction. See ``Client.publish``.
 
     Raises:
-        InvalidArgumentError, RecordTooLargeError: the record is invalid or too large.
+        InvalidArgumentError: the record is invalid.
         DatabaseError: a transaction is open only in another database than that of the outbox.
     """
-    row = _outbox.row(topic, value, key, headers, idempotency_key, timestamp)
-    check_size(project_client(), topic, len(row["body"]))
-    _outbox.put(row)
+    _outbox.put(_outbox.row(topic, value, key, headers, idempotency_key, timestamp))
 
 
 def resend(topic: str | None = None) -> int:

@@ -137,29 +137,28 @@ def test_tasks_go_through_the_outbox_and_wait_for_their_time(django_bus):
 
 
 @pytest.mark.django_db(transaction=True)
+def test_a_refused_task_raises_its_error_after_the_other_tasks_are_stored(django_bus, caplog):
+    task = write.using(backend="direct")
+    with pytest.raises(RecordTooLargeError), transaction.atomic():  # noqa: PT012
+        refused = task.enqueue(LARGE)
+        task.enqueue("behind")
+    assert f"({refused.id}) is not stored" in caplog.text
+    task.enqueue("later")
+    django_bus.settle()
+    assert entries() == ["behind", "later"]
+
+
+@pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("backend", ["default", "direct"])
-def test_a_large_task_is_refused_before_the_commit(django_bus, backend):
+def test_only_the_brokers_judge_the_size_of_a_task(django_bus, backend):
     task = write.using(backend=backend)
     topic = task.get_backend().task_queues.topic("default")
     with transaction.atomic():
-        with pytest.raises(RecordTooLargeError, match=f"topic update {topic} --max-record"):
-            task.enqueue(LARGE)
-        task.enqueue("small")
-    bus.change_topic(topic.replace("default", "dead"), max_record_bytes=3 << 20)
-    bus.change_topic(topic, max_record_bytes=2 << 20)
-    with pytest.raises(RecordTooLargeError):
-        task.using(run_after=timezone.now() + timedelta(hours=1)).enqueue(LARGE)
-    task.enqueue(LARGE)
+        task.enqueue(LARGE)
+        bus.change_topic(topic.replace("default", "dead"), max_record_bytes=3 << 20)
+        bus.change_topic(topic, max_record_bytes=2 << 20)
     django_bus.settle()
-    assert [len(text) for text in entries()] == [5, len(LARGE)]
-
-
-def test_a_large_event_needs_a_topic_that_takes_it(django_bus):
-    with pytest.raises(RecordTooLargeError):
-        publish("booked", LARGE)
-    publish("large", LARGE)
-    django_bus.settle()
-    assert len(django_bus.records("large")) == 1
+    assert [len(text) for text in entries()] == [len(LARGE)]
 
 
 class MixinTests(HoldfastMixin, TestCase):
