@@ -7,7 +7,6 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 from unittest.mock import patch
 
-from django.apps import apps
 from django.db import Error, connections, transaction
 from django.test import TestCase
 
@@ -15,7 +14,6 @@ from holdfast.client.model.clock import Clock
 from holdfast.integrations.django import backend, project
 from holdfast.integrations.django.database import Outbox, open_transactions
 from holdfast.integrations.django.events import import_handlers
-from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.worker import task_handler
 from holdfast.outbox.relay import Relay
 from holdfast.testing.bus import TestBus
@@ -45,11 +43,11 @@ def project_test_bus() -> Iterator[SyncTestBus]:
         for connection in connections.all():
             stack.enter_context(patch.object(connection, "close"))
         test = stack.enter_context(TestBus(bus, setup=project.setting("SETUP"), start=Clock().now()))
-        for each in task_backends.all():
-            if isinstance(each, backend.Backend) and not each.has_own_client:
+        for each in backend.backends():
+            if not each.has_own_client:
                 for queue in sorted(each.queues):
                     test.include(task_handler(each, queue))
-        if apps.is_installed(project.TABLES_APP):
+        if project.has_tables():
             test.include_relay(Relay(bus, _SharedOutbox(), _SharedConnection))
         yield test
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from django.apps import AppConfig, apps
+from django.apps import AppConfig
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
+from django.db import router
 
 from holdfast.errors import ConfigurationError
 from holdfast.integrations.django import project
-from holdfast.integrations.django.backend import Backend
-from holdfast.integrations.django.framework import task_backends
+from holdfast.integrations.django.backend import backends, uses_setting
 
 
 class HoldfastConfig(AppConfig):
@@ -21,18 +21,20 @@ class HoldfastConfig(AppConfig):
         checks.register(check_settings)
 
 
-def check_settings(**_: object) -> list[checks.Error]:
+def check_settings(**_: object) -> list[checks.CheckMessage]:
     """Report the first mistake in ``HOLDFAST``, or in the ``TASKS`` of a project that has that setting."""
-    has_tables = apps.is_installed(project.TABLES_APP)
-    if not has_tables and not project.is_configured():
-        return []
     try:
+        if not uses_setting():
+            return []
+        backends()
         project.project_client()
         if (path := project.setting("SETUP")) is not None and not Path(str(path)).is_file():
             raise ImproperlyConfigured(f"HOLDFAST['SETUP'] is {str(path)!r}, which is not a file")
-        backends = [each for each in task_backends.all() if isinstance(each, Backend)]
-        if has_tables or any(each.uses_outbox for each in backends):
-            project.database_alias()
+        if project.has_tables() and not router.allow_migrate(alias := project.database_alias(), "holdfast"):
+            raise ImproperlyConfigured(f"DATABASE_ROUTERS must allow the app 'holdfast' to migrate {alias!r}")
     except (ImproperlyConfigured, ConfigurationError) as error:
-        return [checks.Error(str(error), id="holdfast.E001")]
+        if project.has_tables():
+            return [checks.Error(str(error), id="holdfast.E001")]
+        # The setting may be the project's own, and an error would stop all of its commands.
+        return [checks.Warning(str(error), id="holdfast.W001")]
     return []

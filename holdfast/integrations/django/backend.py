@@ -11,6 +11,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
@@ -18,7 +19,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.django import project
 from holdfast.integrations.django.database import open_transactions
 from holdfast.integrations.django.events import publish
-from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
+from holdfast.integrations.django.framework import BaseTaskBackend, base, signals, task_backends
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues, logger, shared_client
 
 #: Django makes a backend for each thread or request. Those with equal options share what they declared.
@@ -41,12 +42,12 @@ class Backend(BaseTaskBackend):
         options = {"prefix": "tasks.", **self.options}
         self._on_commit = options.pop("on_commit", True)
         self.uses_outbox = options.pop("outbox", False)
-        self.has_own_client = not project.is_configured() or bool(options.keys() & {"address", "client"})
+        self.has_own_client = not project.has_tables() or bool(options.keys() & {"address", "client"})
         self._queue_options = QueueOptions(**options)
         if self.uses_outbox and (self.has_own_client or not self._on_commit or not self.queues):
             raise ImproperlyConfigured(
-                f"TASKS[{alias!r}] has the option 'outbox', which needs the setting HOLDFAST and some "
-                "QUEUES, and excludes the options 'address', 'client' and 'on_commit'"
+                f"TASKS[{alias!r}] has the option 'outbox', which needs some QUEUES and the app "
+                f"{project.TABLES_APP}, and excludes the options 'address', 'client' and 'on_commit'"
             )
 
     @property
@@ -122,6 +123,16 @@ class Backend(BaseTaskBackend):
 
     def _announce_stored(self, result: Any) -> None:
         self.announce(signals.task_enqueued, result, enqueued_at=timezone.now())
+
+
+def backends() -> list[Backend]:
+    """Return the backends in ``TASKS`` that use Holdfast."""
+    return [each for each in task_backends.all() if isinstance(each, Backend)]
+
+
+def uses_setting() -> bool:
+    """Tell whether ``HOLDFAST`` is ours. A project with only tasks may have its own setting of that name."""
+    return project.has_tables() or (hasattr(settings, "HOLDFAST") and not backends())
 
 
 def _after_commits(action: Callable[[], None]) -> None:

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
-from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
@@ -19,9 +18,9 @@ TABLES_APP = "holdfast.integrations.django.tables"
 _DEFAULTS: dict[str, Any] = {"ADDRESS": None, "OPTIONS": {}, "DATABASE": DEFAULT_DB_ALIAS, "SETUP": None}
 
 
-def is_configured() -> bool:
-    """Tell whether the project has the setting. A project that uses only tasks does not need it."""
-    return getattr(settings, "HOLDFAST", None) is not None
+def has_tables() -> bool:
+    """Tell whether the second app is installed. Tasks may be declared before Django has loaded its apps."""
+    return any(name.startswith(TABLES_APP) for name in settings.INSTALLED_APPS)
 
 
 def setting(key: str) -> Any:
@@ -47,7 +46,7 @@ def project_client() -> ProjectClient:
 def database_alias() -> str:
     """Return the name of the database that has the outbox and the inbox."""
     alias: str = setting("DATABASE")
-    if not apps.is_installed(TABLES_APP):
+    if not has_tables():
         raise ImproperlyConfigured(f"add {TABLES_APP!r} to INSTALLED_APPS, and run manage.py migrate")
     if alias not in connections:
         raise ImproperlyConfigured(f"HOLDFAST['DATABASE'] is {alias!r}; DATABASES has {list(connections)}")
@@ -56,6 +55,9 @@ def database_alias() -> str:
             f"the outbox and the inbox need PostgreSQL or SQLite, but DATABASES[{alias!r}] uses "
             f"{connections[alias].settings_dict['ENGINE']}"
         )
+    if not connections[alias].settings_dict["AUTOCOMMIT"]:
+        # Without it, `atomic` makes only savepoints, and a handler's record is settled without a commit.
+        raise ImproperlyConfigured(f"the outbox and the inbox need AUTOCOMMIT in DATABASES[{alias!r}]")
     return alias
 
 

@@ -12,6 +12,12 @@ class MarkTime(models.Field):
         return "integer" if connection.vendor == "sqlite" else "timestamptz"
 
 
+class _Meta:
+    default_permissions = ()
+    # Django migrates every database of a project. This skips MySQL and Oracle, which would refuse the tables.
+    required_db_features = ["supports_partial_indexes"]
+
+
 class Outbox(models.Model):
     id = models.BigAutoField(primary_key=True)
     token = models.BinaryField()
@@ -22,8 +28,7 @@ class Outbox(models.Model):
     created_us = models.BigIntegerField()
     failed = models.TextField(null=True)
 
-    class Meta:
-        default_permissions = ()
+    class Meta(_Meta):
         indexes = [
             models.Index(fields=["id"], condition=models.Q(failed=None), name="holdfast_outbox_id_idx")
         ]
@@ -38,5 +43,5 @@ class Inbox(models.Model):
     append_us = models.BigIntegerField()
     at = MarkTime()
 
-    class Meta:
-        default_permissions = ()
+    class Meta(_Meta):
+        pass

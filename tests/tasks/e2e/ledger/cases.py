@@ -2,7 +2,7 @@
 
 import re
 from datetime import timedelta
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from django.core import checks
@@ -207,7 +207,7 @@ def test_the_other_outboxes_name_the_right_call(outbox):
         ({"HOLDFAST": {"OPTIONS": {"tokn": ""}}}, "OPTIONS.*tokn"),
         ({"HOLDFAST": {"DATABASE": "main"}}, "'DATABASE'.*'main'"),
         ({"HOLDFAST": {"SETUP": "missing.toml"}}, "'SETUP'.*missing.toml"),
-        ({"INSTALLED_APPS": ["holdfast.integrations.django"]}, "add '.*tables' to INSTALLED_APPS"),
+        ({"DATABASE_ROUTERS": [Mock(allow_migrate=lambda db, _, **__: db == "other")]}, "DATABASE_ROUTERS"),
     ],
 )
 def test_the_checks_name_a_wrong_setting(settings, changed, message):
@@ -217,6 +217,29 @@ def test_the_checks_name_a_wrong_setting(settings, changed, message):
     with patch.object(project, "project_client", project.project_client.__wrapped__):
         (error,) = checks.run_checks()
     assert re.search(message, error.msg)
+
+
+def test_without_the_second_app_a_foreign_setting_stops_no_command(settings):
+    settings.INSTALLED_APPS, settings.HOLDFAST = ["holdfast.integrations.django"], "our own"
+    with (
+        patch.object(task_backends, "all", list),  # Settings for development often use another backend.
+        patch.object(project, "project_client", project.project_client.__wrapped__),
+    ):
+        assert [each.id for each in checks.run_checks()] == ["holdfast.W001"]
+    settings.HOLDFAST = {}
+    with pytest.raises(ImproperlyConfigured, match=r"add '.*tables' to INSTALLED_APPS"):
+        publish("booked", "text")
+
+
+def test_a_database_without_autocommit_is_refused():
+    with patch.dict(connection.settings_dict, AUTOCOMMIT=False):
+        assert "AUTOCOMMIT" in checks.run_checks()[-1].msg
+
+
+def test_the_migration_skips_a_second_database_of_another_kind():
+    """Oracle and MySQL cannot create the tables, and both lack partial indexes."""
+    with patch.object(connection.features, "supports_partial_indexes", False):
+        assert not [model for model in (Outbox, Inbox) if model._meta.can_migrate(connection)]
 
 
 def test_an_unsupported_database_is_named(db):

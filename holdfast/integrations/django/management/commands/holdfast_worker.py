@@ -6,12 +6,12 @@ import sys
 from argparse import ArgumentParser
 from typing import Any
 
-from django.apps import apps
+from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 
 from holdfast import HoldfastError, SyncClient
 from holdfast.integrations.django import project
-from holdfast.integrations.django.backend import Backend
+from holdfast.integrations.django.backend import Backend, uses_setting
 from holdfast.integrations.django.database import Outbox
 from holdfast.integrations.django.events import import_handlers
 from holdfast.integrations.django.framework import task_backends
@@ -41,7 +41,9 @@ class Command(BaseCommand):
         add("--reload", action="store_true", help="Restart when a Python file changes.")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        runs_project = project.is_configured() and not options["queue"]
+        runs_project = uses_setting() and not options["queue"]
+        if hasattr(settings, "HOLDFAST") and not uses_setting():
+            self.stdout.write(f"Running no handlers: beside TASKS, they need the app {project.TABLES_APP}")
         backend, queues = _queues(options["backend"], options["queue"], runs_project=runs_project)
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
@@ -60,7 +62,7 @@ class Command(BaseCommand):
                 configure_logging(given.get("log_level", "info"), as_json="as_json" in given)
                 arguments = [each for each in sys.argv if len(each) < 3 or not "--reload".startswith(each)]
                 run_reloading("django.core.management.execute_from_command_line", arguments, options["grace"])
-            elif not project.is_configured() and not given:
+            elif not uses_setting() and not given:
                 load().run(grace=options["grace"])  # This leaves logging alone, and fails without brokers.
             elif status := run_worker(load, "holdfast_worker", grace=options["grace"], **given):
                 sys.exit(status)
@@ -90,7 +92,7 @@ def _project_worker() -> SyncClient:
     """Return the project's client, with the handlers of the installed apps and the relay."""
     import_handlers()
     bus = project.project_client()
-    if apps.is_installed(project.TABLES_APP):
+    if project.has_tables():
         outbox = Outbox()
         bus.relay = Relay(bus, outbox, outbox.connect)
     return bus

@@ -4,6 +4,10 @@ from django.db import migrations, models
 
 from holdfast.integrations.django.tables.models import MarkTime
 
+_OPTIONS = {"default_permissions": (), "required_db_features": ["supports_partial_indexes"]}
+_UNFAILED = models.Index(fields=["id"], condition=models.Q(failed=None), name="holdfast_outbox_id_idx")
+_MARK = models.CompositePrimaryKey("consumer", "topic", "part", "off", "append_us", serialize=False)
+
 
 class Migration(migrations.Migration):
     initial = True
@@ -20,24 +24,12 @@ class Migration(migrations.Migration):
                 ("created_us", models.BigIntegerField()),
                 ("failed", models.TextField(null=True)),
             ],
-            options={
-                "default_permissions": (),
-                "indexes": [
-                    models.Index(
-                        fields=["id"], condition=models.Q(failed=None), name="holdfast_outbox_id_idx"
-                    )
-                ],
-            },
+            options={**_OPTIONS, "indexes": [_UNFAILED]},
         ),
         migrations.CreateModel(
             name="Inbox",
             fields=[
-                (
-                    "pk",
-                    models.CompositePrimaryKey(
-                        "consumer", "topic", "part", "off", "append_us", serialize=False
-                    ),
-                ),
+                ("pk", _MARK),
                 ("consumer", models.TextField()),
                 ("topic", models.TextField()),
                 ("part", models.IntegerField()),
@@ -45,6 +37,6 @@ class Migration(migrations.Migration):
                 ("append_us", models.BigIntegerField()),
                 ("at", MarkTime()),
             ],
-            options={"default_permissions": ()},
+            options=_OPTIONS,
         ),
     ]
