@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 from unittest.mock import patch
 
+from django.apps import apps
 from django.db import Error, connections, transaction
 from django.test import TestCase
 
 from holdfast.client.model.clock import Clock
+from holdfast.errors import FailedPreconditionError
 from holdfast.integrations.django import backend, project
 from holdfast.integrations.django.database import Outbox, open_transactions
 from holdfast.integrations.django.events import import_handlers
@@ -43,13 +45,53 @@ def project_test_bus() -> Iterator[SyncTestBus]:
         for connection in connections.all():
             stack.enter_context(patch.object(connection, "close"))
         test = stack.enter_context(TestBus(bus, setup=project.setting("SETUP"), start=Clock().now()))
+        _check_handlers()
         for each in backend.backends():
             if not each.has_own_client:
                 for queue in sorted(each.queues):
                     test.include(task_handler(each, queue))
         if project.has_tables():
             test.include_relay(Relay(bus, _SharedOutbox(), _SharedConnection))
+            test.settle = _relaying()(test.settle)  # type: ignore[method-assign]
+            test.advance = _relaying()(test.advance)  # type: ignore[method-assign]
         yield test
+        # A test need not settle, and may leave its transaction broken.
+        if project.has_tables():
+            with suppress(Error):
+                _check_outbox()
+
+
+def _check_handlers() -> None:
+    """Raise an error for a topic that ``TestBus`` would create for a handler, but a worker would wait for."""
+    if (setup := project.setting("SETUP")) is None:
+        return
+    bus = project.project_client()
+    known = {each.name for each in bus.topics()} | {each.options.dead_letter for each in bus.handlers}
+    for handler in bus.handlers:
+        for topic in set(handler.options.topics) - known:
+            if "*" not in topic and "?" not in topic:
+                raise FailedPreconditionError(f"{handler.name} reads topic {topic!r}, which {setup} lacks")
+
+
+@contextmanager
+def _relaying() -> Iterator[None]:
+    """Store the tasks that wait for the test's commit, and check what the relay leaves behind."""
+    for connection in open_transactions():
+        for _, callback, _ in list(connection.run_on_commit):
+            if getattr(callback, "func", None) is backend.count_commit:
+                callback()
+    yield
+    _check_outbox()
+
+
+def _check_outbox() -> None:
+    """Raise an error for a row that the relay cannot publish. The relay itself only logs that."""
+    usable = {each.name for each in project.project_client().topics() if each.idempotency_ttl_ms}
+    rows = apps.get_model("holdfast.Outbox").objects.using(project.database_alias())
+    for topic, failed in rows.values_list("topic", "failed"):
+        if failed is not None or topic not in usable:
+            reason = failed or "HOLDFAST['SETUP'] must list that topic, with an idempotency_ttl"
+            raise FailedPreconditionError(f"an event cannot be published to {topic!r}: {reason}")
 
 
 @contextmanager

@@ -26,7 +26,7 @@ def check_settings(**_: object) -> list[checks.CheckMessage]:
     try:
         if not uses_setting():
             return []
-        backends()
+        backends()  # A backend checks its options when it is made.
         project.project_client()
         if (path := project.setting("SETUP")) is not None and not Path(str(path)).is_file():
             raise ImproperlyConfigured(f"HOLDFAST['SETUP'] is {str(path)!r}, which is not a file")

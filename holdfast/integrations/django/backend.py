@@ -138,13 +138,15 @@ def uses_setting() -> bool:
 def _after_commits(action: Callable[[], None]) -> None:
     """Call a function once this thread's open transactions have committed in all databases."""
     waiting = set(open_transactions())
+    for connection in waiting:
+        connection.on_commit(partial(count_commit, connection, waiting, action))
+    if not waiting:
+        action()
 
-    def committed(connection: Any) -> None:
+
+def count_commit(connection: Any, waiting: set[Any], action: Callable[[], None]) -> None:
+    """Call a function at the last of the awaited commits. A test may report one commit twice."""
+    if connection in waiting:
         waiting.remove(connection)
         if not waiting:
             action()
-
-    for connection in waiting:
-        connection.on_commit(partial(committed, connection))
-    if not waiting:
-        action()

@@ -19,6 +19,23 @@ from holdfast.outbox.rows import Dialect, Rows, dialect_for_postgres, dialect_fo
 _T = TypeVar("_T")
 
 
+def _query(connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
+    with connection.cursor() as cursor:
+        cursor.execute(_for_django(text), values)
+        return list(cursor.fetchall())
+
+
+def _change(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
+    with connection.cursor() as cursor:
+        cursor.execute(_for_django(text), values)
+        return cursor.rowcount
+
+
+def _for_django(text: str) -> str:
+    """Rewrite parameters into psycopg's style, which Django accepts for every database."""
+    return for_psycopg(text.replace("%", "%%"))
+
+
 class Outbox(Rows):
     """Keeps the outbox in the project's database."""
 
@@ -34,7 +51,7 @@ class Outbox(Rows):
 
     def resend(self, topic: str | None) -> int:
         """Return the rows that were set aside to the relay, and count them."""
-        return _change(connections[database_alias()], self._resend_sql, {"topic": topic})
+        return int(_change(connections[database_alias()], self._resend_sql, {"topic": topic}))
 
     def connect(self) -> Any:
         """Open a connection for the relay alone. Django must not renew it, because it holds the lock."""
@@ -45,11 +62,8 @@ class Outbox(Rows):
     def _dialect(self, connection: Any) -> Dialect:
         return (dialect_for_sqlite if connection.vendor == "sqlite" else dialect_for_postgres)(self.table)
 
-    def _query(self, connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
-        return _query(connection, text, values)
-
-    def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:
-        _change(connection, text, values)
+    _query = staticmethod(_query)
+    _change = staticmethod(_change)
 
 
 class Inbox(Marks):
@@ -77,20 +91,3 @@ class Inbox(Marks):
 def open_transactions() -> list[Any]:
     """Return this thread's connections that are inside ``atomic``."""
     return [each for each in connections.all(initialized_only=True) if each.in_atomic_block]
-
-
-def _query(connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
-    with connection.cursor() as cursor:
-        cursor.execute(_for_django(text), values)
-        return list(cursor.fetchall())
-
-
-def _change(connection: Any, text: str, values: Mapping[str, Any]) -> int:
-    with connection.cursor() as cursor:
-        cursor.execute(_for_django(text), values)
-        return int(cursor.rowcount)
-
-
-def _for_django(text: str) -> str:
-    """Rewrite parameters into psycopg's style, which Django accepts for every database."""
-    return for_psycopg(text.replace("%", "%%"))

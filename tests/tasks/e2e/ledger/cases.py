@@ -13,13 +13,13 @@ from django.test import TestCase
 from django.utils import timezone
 
 from holdfast.cli.run import command_tree
-from holdfast.errors import RecordTooLargeError
+from holdfast.errors import FailedPreconditionError, RecordTooLargeError
 from holdfast.inbox import PostgresInbox, SqliteInbox
 from holdfast.integrations.django import bus, project, publish, resend, subscriber
 from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.tables.models import Inbox, Outbox
 from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox
-from holdfast.testing.django import HoldfastMixin
+from holdfast.testing.django import HoldfastMixin, project_test_bus
 
 from .handlers import book, write
 from .models import Entry
@@ -159,6 +159,56 @@ def test_only_the_brokers_judge_the_size_of_a_task(django_bus, backend):
         bus.change_topic(topic, max_record_bytes=2 << 20)
     django_bus.settle()
     assert [len(text) for text in entries()] == [len(LARGE)]
+
+
+def test_a_task_outside_the_outbox_runs_once_although_the_test_never_commits(
+    django_bus, django_capture_on_commit_callbacks
+):
+    task = write.using(backend="direct")
+    with transaction.atomic():
+        task.enqueue("rolled back")
+        transaction.set_rollback(True)
+    with django_capture_on_commit_callbacks(execute=True):
+        task.enqueue("captured")
+    with transaction.atomic():
+        task.enqueue("committed")
+    django_bus.settle()
+    django_bus.settle()
+    assert entries() == ["captured", "committed"]
+
+
+@pytest.mark.parametrize(
+    ("topic", "value", "message"),
+    [("boked", "text", "'boked'.*SETUP"), ("booked", LARGE, "'booked'.*TooLarge")],
+    ids=["misspelt", "large"],
+)
+def test_an_event_that_cannot_be_published_fails_the_test(django_bus, topic, value, message):
+    publish(topic, value)
+    for run in (django_bus.settle, lambda: django_bus.advance(1)):
+        with pytest.raises(FailedPreconditionError, match=message):
+            run()
+    Outbox.objects.all().delete()
+
+
+def test_a_misspelt_topic_fails_a_test_that_does_not_settle(db):
+    with pytest.raises(FailedPreconditionError, match="'boked'"), project_test_bus():
+        publish("boked", "text")
+
+
+def test_a_handler_of_a_topic_that_the_setup_lacks_fails_the_test(db, settings, tmp_path):
+    (tmp_path / "bus.toml").write_text(settings.HOLDFAST["SETUP"].read_text().replace("notes", "nots"))
+    settings.HOLDFAST = {"SETUP": tmp_path / "bus.toml"}
+    with pytest.raises(FailedPreconditionError, match="note reads topic 'notes'"), project_test_bus():
+        pass
+
+
+def test_handlers_of_one_group_each_get_their_type_once(django_bus):
+    for kind in ("opened", "closed"):
+        publish("accounts", {"type": kind}, key="ada")
+    django_bus.settle()
+    bus.seek_group("account", None, "earliest")
+    django_bus.advance(5)
+    assert (django_bus.attempts("account"), entries()) == ([1] * 4, ["opened", "closed"])
 
 
 class MixinTests(HoldfastMixin, TestCase):

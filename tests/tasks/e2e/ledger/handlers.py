@@ -1,6 +1,8 @@
 """Defines the project's handlers and its task. A record's value says how its handler misbehaves."""
 
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Literal
 
 from django.db import DatabaseError, connection, transaction
 
@@ -40,6 +42,26 @@ def note(text: str):
         raise ConnectionError
     if text == "bad SQL":
         connection.cursor().execute("SELECT * FROM missing")
+
+
+@dataclass
+class Opened:
+    type: Literal["opened"]
+
+
+@dataclass
+class Closed:
+    type: Literal["closed"]
+
+
+@subscriber("accounts", group="account", once=True)
+def open_account(event: Opened):
+    Entry.objects.create(text=event.type)
+
+
+@subscriber("accounts", group="account", once=True)
+def close_account(event: Closed):
+    Entry.objects.create(text=event.type)
 
 
 @base.task
