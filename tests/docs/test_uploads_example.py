@@ -54,7 +54,7 @@ class Site:
     def start_web(self):
         self.socket.unlink(missing_ok=True)
         process = self.start(
-            "-m", "gunicorn", "--no-control-socket", f"--bind=unix:{self.socket}", "mysite.wsgi"
+            "-m", "gunicorn", "--preload", "--no-control-socket", f"--bind=unix:{self.socket}", "mysite.wsgi"
         )
         self.wait(lambda: self.socket.exists() and self.log.read_text().count("Listening"))
         return process

@@ -78,21 +78,20 @@ def test_the_project_passes_its_own_tests_with_django_6(python_with_django_6, da
 
 
 @pytest.fixture
-def manage(endpoint, database):
-    with running(endpoint, "holdfast.cli", "apply", "ledger/bus.toml", "--yes") as process:
-        assert process.wait(60) == 0
+def manage(endpoint, database, holdfast):
+    holdfast("apply", str(HERE / "ledger/bus.toml"), "--yes")
 
     def start(*arguments, settings="ledger.settings"):
         return running(endpoint, "django", *arguments, DJANGO_SETTINGS_MODULE=settings)
 
-    with start("migrate", "--run-syncdb") as process:
-        assert process.wait(60) == 0
     return start
 
 
 def shell(manage, code):
-    imports = "from ledger.handlers import *"
-    with manage("shell", "-v0", "-c", f"{imports}\n{code}") as process:
+    """Create the missing tables, and run code with the names of the project's handlers."""
+    imports = "from ledger.handlers import *; from django.core.management import call_command"
+    migrate = "call_command('migrate', run_syncdb=True, verbosity=0)"
+    with manage("shell", "-v0", "-c", f"{imports}; {migrate}; {code}") as process:
         assert process.wait(60) == 0
 
 
@@ -100,13 +99,13 @@ def wait_until_booked(bus, value):
     eventually_sync(lambda: [each.value.decode() for each in bus.replay("booked")], lambda all: value in all)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("database", ["postgresql"], indirect=True)
 def test_the_worker_runs_relay_handlers_and_tasks_and_survives_a_restart_of_the_database(
     bus, manage, postgres
 ):
+    shell(manage, "publish('payments', 'before'); write.enqueue('task')")
     with manage("holdfast_worker", "--grace", "5s") as worker:
-        shell(manage, "publish('payments', 'before'); write.enqueue('task')")
         wait_until_booked(bus, "before in attempt 1")
         postgres.kill()
         postgres.start()
