@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import unittest
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -22,15 +24,15 @@ from holdfast.testing.bus import TestBus
 from holdfast.testing.sync_bus import SyncTestBus
 
 
-class HoldfastMixin:
-    """Gives each test of a ``TestCase`` a ``TestBus`` as ``self.bus``. List it before ``TestCase``."""
+class HoldfastMixin(unittest.TestCase):
+    """Gives each test of Django's ``TestCase`` a ``TestBus`` as ``self.bus``, in either order of bases."""
 
     bus: SyncTestBus
 
-    def setUp(self: Any) -> None:
+    def setUp(self) -> None:
         """Open the bus until the test ends."""
         self.bus = self.enterContext(project_test_bus())
-        super().setUp()  # type: ignore[misc]
+        super().setUp()
 
 
 @contextmanager
@@ -51,7 +53,8 @@ def project_test_bus() -> Iterator[SyncTestBus]:
                 for queue in sorted(each.queues):
                     test.include(task_handler(each, queue))
         if project.has_tables():
-            test.include_relay(Relay(bus, _SharedOutbox(), _SharedConnection))
+            outbox = _SharedOutbox()
+            test.include_relay(Relay(bus, outbox, outbox.connect))
             test.settle = _relaying()(test.settle)  # type: ignore[method-assign]
             test.advance = _relaying()(test.advance)  # type: ignore[method-assign]
         yield test
@@ -126,19 +129,12 @@ def _drop_callbacks(connection: Any, keep: int) -> None:
     del connection.run_on_commit[keep:]
 
 
-class _SharedConnection:
-    """Lends the test's connection to the relay, without its commits."""
-
-    def __init__(self) -> None:
-        connection = connections[project.database_alias()]
-        self.vendor, self.cursor = connection.vendor, connection.cursor
-
-    def commit(self) -> None:
-        """Leave the test's transaction open."""
-
-
 class _SharedOutbox(Outbox):
-    """Takes no lock and closes nothing, because the connection is the test's."""
+    """Lends the test's connection to the relay, which then neither commits, locks nor closes it."""
+
+    def connect(self) -> Any:
+        connection = connections[project.database_alias()]
+        return SimpleNamespace(vendor=connection.vendor, cursor=connection.cursor, commit=lambda: None)
 
     def lock(self, connection: Any) -> bool:
         return True

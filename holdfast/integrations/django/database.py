@@ -19,21 +19,12 @@ from holdfast.outbox.rows import Dialect, Rows, dialect_for_postgres, dialect_fo
 _T = TypeVar("_T")
 
 
-def _query(connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
+def _execute(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
+    """Return the rows of a query, or the number of rows that another statement changes."""
     with connection.cursor() as cursor:
-        cursor.execute(_for_django(text), values)
-        return list(cursor.fetchall())
-
-
-def _change(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
-    with connection.cursor() as cursor:
-        cursor.execute(_for_django(text), values)
-        return cursor.rowcount
-
-
-def _for_django(text: str) -> str:
-    """Rewrite parameters into psycopg's style, which Django accepts for every database."""
-    return for_psycopg(text.replace("%", "%%"))
+        # Django accepts psycopg's style of parameters for every database.
+        cursor.execute(for_psycopg(text.replace("%", "%%")), values)
+        return cursor.fetchall() if cursor.description else cursor.rowcount
 
 
 class Outbox(Rows):
@@ -47,11 +38,11 @@ class Outbox(Rows):
                 f"the open transaction is in the database {others[0].alias!r}, but the outbox is in "
                 f"{connection.alias!r}, so a rollback would not remove the record: see HOLDFAST['DATABASE']"
             )
-        _change(connection, self._put_sql, row)
+        _execute(connection, self._put_sql, row)
 
     def resend(self, topic: str | None) -> int:
         """Return the rows that were set aside to the relay, and count them."""
-        return int(_change(connections[database_alias()], self._resend_sql, {"topic": topic}))
+        return int(_execute(connections[database_alias()], self._resend_sql, {"topic": topic}))
 
     def connect(self) -> Any:
         """Open a connection for the relay alone. Django must not renew it, because it holds the lock."""
@@ -62,8 +53,7 @@ class Outbox(Rows):
     def _dialect(self, connection: Any) -> Dialect:
         return (dialect_for_sqlite if connection.vendor == "sqlite" else dialect_for_postgres)(self.table)
 
-    _query = staticmethod(_query)
-    _change = staticmethod(_change)
+    _query = _change = staticmethod(_execute)
 
 
 class Inbox(Marks):
@@ -84,8 +74,8 @@ class Inbox(Marks):
         self._run(self._pruning(self._sql, list(self.pruned(offsets, None))))
 
     def _run(self, steps: Steps[_T]) -> _T:
-        connection = connections[self.alias]
-        return run(steps, lambda *given: _query(connection, *given)[0][0], partial(_change, connection))
+        execute = partial(_execute, connections[self.alias])
+        return run(steps, lambda *given: execute(*given)[0][0], execute)
 
 
 def open_transactions() -> list[Any]:

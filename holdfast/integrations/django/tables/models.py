@@ -1,4 +1,4 @@
-"""Declares the tables, so that Django migrates them and empties them between tests. Nothing queries them."""
+"""Declares the tables, so that Django migrates them and empties them between tests."""
 
 from typing import Any
 

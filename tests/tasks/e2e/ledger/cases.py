@@ -9,6 +9,7 @@ from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command, load_command_class
 from django.db import connection, transaction
+from django.db.migrations.recorder import MigrationRecorder
 from django.test import TestCase
 from django.utils import timezone
 
@@ -223,6 +224,13 @@ class MixinTests(HoldfastMixin, TestCase):
     test_second = test_first
 
 
+class MixinLastTests(TestCase, HoldfastMixin):
+    def test_the_order_of_the_bases_does_not_matter(self):
+        publish("payments", "paid")
+        self.bus.settle()
+        assert entries() == ["paid"]
+
+
 def test_the_migration_makes_the_tables_that_the_other_outboxes_make(db):
     call_command("makemigrations", "holdfast", check=True, dry_run=True)
     kinds = (SqliteOutbox, SqliteInbox) if connection.vendor == "sqlite" else (PostgresOutbox, PostgresInbox)
@@ -314,6 +322,14 @@ def test_the_worker_refuses_a_backend_with_another_client():
         pytest.raises(CommandError, match=r"from TASKS\['default'\] to HOLDFAST"),
     ):
         call_command("holdfast_worker")
+
+
+def test_the_worker_names_a_forgotten_migration(db, capsys):
+    MigrationRecorder(connection).record_unapplied("holdfast", "0001_initial")
+    command = "holdfast.integrations.django.management.commands.holdfast_worker"
+    with patch(f"{command}.run_worker", return_value=0), patch.object(connection, "close"):
+        call_command("holdfast_worker")
+    assert "manage.py migrate" in capsys.readouterr().out
 
 
 def test_the_worker_takes_all_options_of_holdfast_run():

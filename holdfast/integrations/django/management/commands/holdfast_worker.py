@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import sys
 from argparse import ArgumentParser
+from contextlib import suppress
 from typing import Any
 
 from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
+from django.db import Error
 
 from holdfast import HoldfastError, SyncClient
 from holdfast.integrations.django import project
@@ -45,6 +47,9 @@ class Command(BaseCommand):
         if hasattr(settings, "HOLDFAST") and not uses_setting():
             self.stdout.write(f"Running no handlers: beside TASKS, they need the app {project.TABLES_APP}")
         backend, queues = _queues(options["backend"], options["queue"], runs_project=runs_project)
+        if project.has_tables():
+            with suppress(Error), project.fresh_connections():  # The worker waits for an absent database.
+                self.check_migrations()
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
         def load() -> SyncClient:
