@@ -109,6 +109,9 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
             # the record acknowledged. In such a transaction, any query fails.
             with connections[inbox.alias].cursor() as cursor:
                 cursor.execute("SELECT 1")
+            if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                # The worker counts such a call as failed, and its mark would make the retry succeed.
+                transaction.set_rollback(True, inbox.alias)
             return result
 
     def prune(offsets: Mapping[tuple[str, int], int]) -> None:

@@ -76,8 +76,9 @@ def test_effects_happen_once_after_a_failure_and_after_a_seek(django_bus, mode):
 
 
 @with_and_without_commits
-def test_a_hidden_database_error_does_not_acknowledge_the_record(django_bus, mode):
-    publish("payments", "hides an error")
+@pytest.mark.parametrize("text", ["hides an error", "returns a generator"])
+def test_a_call_that_returns_without_its_effects_does_not_acknowledge_the_record(django_bus, mode, text):
+    publish("payments", text)
     django_bus.advance(5)
     assert (len(django_bus.dead_letters("dead")), entries()) == (1, [])
 

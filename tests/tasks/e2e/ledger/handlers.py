@@ -31,6 +31,7 @@ def book(text: str):
     if text == "hides an error":
         with suppress(DatabaseError):
             Entry.objects.create(text=None)
+    return (each for each in text) if text == "returns a generator" else None
 
 
 @holdfast.subscriber("notes", group="note", **TWICE)
