@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, nullcontext, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
@@ -182,6 +182,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         #: Calls that were waited for long enough.
         self._left_alone: WeakSet[Call | SideCall] = WeakSet()
         self._begun: dict[str, list[Record]] = {}
+        self._call_ended = asyncio.Event()
         self._relays: list[asyncio.Task[None]] = []
         #: A synchronous test runs plain functions on its own thread.
         self._caller: CallerThread | None = None
@@ -375,7 +376,9 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         begun = self._begun.setdefault(handler.options.group, [])
 
         def make_runner(*given: Any, **named: Any) -> LocalRunner:
-            runners[1:] = [LocalRunner(*given, **named, timers=self.clock, begun=begun)]
+            runners[1:] = [
+                LocalRunner(*given, **named, timers=self.clock, begun=begun, ended=self._call_ended)
+            ]
             return runners[-1]
 
         async def pause(_: object) -> None:
@@ -579,17 +582,18 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     async def _quiet(self) -> bool:
         """Let everything happen that can at this time; False: nothing did."""
-        some, still, before = False, 0, self._at_work()
+        steps, still, before = 0, 0, self._at_work()
         now = asyncio.get_running_loop().time
         since = now()
-        for _ in range(_STEPS):
+        while steps < _STEPS:
             self._raise_failures()
+            self._call_ended.clear()
             by_jobs = await self._node.run_jobs()
             at_work = self._at_work()
             if self._turn() or by_jobs or at_work != before:
-                some, still, since, before = True, 0, now(), at_work
+                steps, still, since, before = steps + 1, 0, now(), at_work
             elif not at_work and still >= _TURNS and not self._publishing(since):
-                return some
+                return steps > 0
             elif at_work and now() - since >= self._patience:
                 self._left_alone |= at_work
                 logger.warning(
@@ -599,7 +603,13 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             began = now()
             if await self._drain():
                 since += now() - began
-            await asyncio.sleep(0 if still < _BUSY_TURNS else _REST)
+            if still > 1 and at_work and not any(call.task for call in at_work):
+                # Only threads work, and busy turns would take the processor from them.
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_REST):
+                        await self._call_ended.wait()
+            else:
+                await asyncio.sleep(0 if still < _BUSY_TURNS else _REST)
         raise _endless()
 
     async def _drain(self) -> bool:

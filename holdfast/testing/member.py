@@ -184,19 +184,26 @@ class LocalLink(Link):
 
 
 class LocalRunner(Runner):
-    """Runs a handler, and notes the records of each call."""
+    """Runs a handler, notes the records of each call in ``begun``, and sets ``ended`` when a call ends."""
 
     def __init__(
-        self, handler: Handler[Any, Any], member: Membership, *, begun: list[Record], **named: Any
+        self,
+        handler: Handler[Any, Any],
+        member: Membership,
+        *,
+        begun: list[Record],
+        ended: asyncio.Event,
+        **named: Any,
     ) -> None:
         super().__init__(handler, member, **named)
-        self._begun_records = begun
+        self._begun_records, self._call_ended = begun, ended
         assert isinstance(member.link, LocalLink)
         self.link = member.link
 
     def _ended(self, call: Call, error: BaseException | None, apart: Apart) -> None:
         warn_of_assertion((call.handler or self.handler).name, error)
         super()._ended(call, error, apart)
+        self._call_ended.set()
 
     @property
     def has_room(self) -> bool:
