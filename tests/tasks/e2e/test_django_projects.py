@@ -118,6 +118,24 @@ def test_the_worker_runs_relay_handlers_and_tasks_and_survives_a_restart_of_the_
 
 
 @pytest.mark.release
+@pytest.mark.parametrize("database", ["postgresql"], indirect=True)
+def test_a_forked_child_neither_uses_nor_keeps_the_connections_of_its_worker(bus, manage, postgres):
+    bus.create_topic("forks", idempotency_ttl_ms=60_000)
+    shell(manage, "publish('forks', 'once')")  # The relay thus has its lock before the handler forks.
+    entries = "SELECT text FROM ledger_entry WHERE text LIKE 'the child%'"
+    locks = "SELECT 1 FROM pg_locks WHERE locktype IN ('advisory', 'transactionid')"
+    with (
+        manage("holdfast_worker", settings="ledger.fork_settings") as worker,
+        psycopg.connect(postgres.dsn, autocommit=True) as db,
+    ):
+        eventually_sync(lambda: db.execute(entries).fetchall())
+        assert db.execute(entries).fetchall() == [("the child shares its session: False",)]
+        assert len(db.execute(locks).fetchall()) >= 2
+        worker.kill()
+        eventually_sync(lambda: not db.execute(locks).fetchall(), timeout=20)
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 @pytest.mark.parametrize(
     ("settings", "options"),

@@ -16,6 +16,7 @@ from holdfast.integrations.django import project
 from holdfast.integrations.django.backend import Backend, uses_setting
 from holdfast.integrations.django.database import Outbox
 from holdfast.integrations.django.events import import_handlers
+from holdfast.integrations.django.forks import detach_forked_children
 from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.worker import task_handler
 from holdfast.integrations.running.command import configure_logging, run_reloading, run_worker
@@ -53,6 +54,7 @@ class Command(BaseCommand):
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
         def load() -> SyncClient:
+            detach_forked_children()
             bus = _project_worker() if runs_project else backend.task_queues.bus
             for queue in queues:
                 bus.include(task_handler(backend, queue, options["concurrency"]))

@@ -1,0 +1,43 @@
+"""Keeps a worker's connections to PostgreSQL out of the processes that its handlers fork.
+
+A child that queried on an inherited connection would read the answers of other processes, or hang. A child
+that outlived a killed worker would keep the relay's lock and the handlers' transactions open.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import cache
+from typing import Any
+from weakref import WeakSet
+
+from django.db import connections
+from django.db.backends.signals import connection_created
+
+#: Django lists only the current thread's connections, but a child inherits those of all threads.
+_connections: WeakSet[Any] = WeakSet()
+
+
+@cache
+def detach_forked_children() -> None:
+    """Make each child of this process drop the inherited connections, and open its own on demand."""
+    if hasattr(os, "register_at_fork"):
+        _connections.update(connections.all(initialized_only=True))
+        connection_created.connect(_remember)
+        os.register_at_fork(after_in_child=_detach)
+
+
+def _remember(connection: Any, **_: object) -> None:
+    _connections.add(connection)
+
+
+def _detach() -> None:
+    for each in list(_connections):
+        if each.vendor != "postgresql" or each.connection is None:
+            continue
+        # Closing the connection would end the parent's session, so only the socket is replaced. The driver
+        # raises an error if the connection is already lost.
+        with suppress(each.Database.Error), open(os.devnull, "rb") as null:
+            os.dup2(null.fileno(), each.connection.fileno(), inheritable=False)
+        each.connection, each.in_atomic_block = None, False

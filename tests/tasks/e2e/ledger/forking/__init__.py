@@ -1,0 +1,1 @@
+"""Holds a handler that only the tests of forks run."""
