@@ -85,8 +85,11 @@ def next_delivery(
     if turns.is_new and not (is_owner and holder.in_flight):
         # Only the stored rows show how long the member was down, because the leader forgets an empty group.
         rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
+        seconds = turns.rest_after_crashes(rows, stamp_us, now)
+        # First attempts get the first half of a rest, because one slow retry could use up all of it.
+        holder.share.debt += seconds * holder.share.calls / 4
         # A partition owner stays new, because it may later inherit a suspect along with healthy partitions.
-        turns.is_new = not turns.rest_after_crashes(rows, stamp_us, now) and is_owner
+        turns.is_new = is_owner and not seconds
     rests = turns.rests(now)
     suspected = hand_out.with_suspects(failing)
     alone = search.alone(suspected, holder, stamp_us, int(rests)) if suspected else []

@@ -25,8 +25,8 @@ class SuspectTurns:
     _spent: float = 0.0
     _until: float = 0.0
 
-    def rest_after_crashes(self, rows: Iterable[Retry | None], stamp_us: int, now: float) -> bool:
-        """Rest for the downtime if one of these records keeps killing members, and tell whether one does.
+    def rest_after_crashes(self, rows: Iterable[Retry | None], stamp_us: int, now: float) -> float:
+        """Rest for the downtime if one of these records keeps killing members; return the seconds, or 0.
 
         Members that live shorter than a rest would never get that record. So its last crash counts only
         for a while, which each attempt makes four times as long.
@@ -37,9 +37,10 @@ class SuspectTurns:
             if row is not None and row.state == State.SUSPECT and not row.width and row.attempts >= _KILLS
             if (seconds := (stamp_us - row.due_us) / 1_000_000) < _MIN_REST * 4 ** min(row.attempts - 1, 8)
         ]
-        if downtimes:
-            self._rest(min(downtimes), now)
-        return bool(downtimes)
+        if not downtimes:
+            return 0.0
+        self._rest(min(downtimes), now)
+        return self._until - now
 
     def _rest(self, seconds: float, now: float) -> None:
         """Give other records priority for as many seconds as suspects have taken, within the bounds."""

@@ -78,7 +78,8 @@ class Run:
             for topic, kind in zip(topics, mix.bad, strict=True):
                 bad.append(await self._publish(topic, kind))
                 await self._trickle(1)
-            await self._trickle(10)
+            # The search for a killer delays the first attempts of other bad records that share its batches.
+            await self._trickle(20 if "kills" in mix.bad and "batch" in mix.options else 10)
             # Until here, healthy records also waited for the first attempts of bad ones.
             self._longest = 0.0
             self._calls.clear()

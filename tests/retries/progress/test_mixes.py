@@ -26,6 +26,12 @@ async def test_healthy_records_keep_moving(seed: int) -> None:
     assert await Run(mix).violations() == [], mix
 
 
+async def test_slow_retries_leave_time_for_healthy_records_between_two_crashes() -> None:
+    mix = draw(28)
+    assert sorted(set(mix.bad)) == ["fails slowly", "kills"]
+    assert await Run(mix).violations() == []
+
+
 async def test_the_check_finds_that_retries_always_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RetryShare, "owed", lambda self, in_flight, credits: credits)
     mix = Mix(0, ("hangs",) * 5, options={"ordering": "key"})
