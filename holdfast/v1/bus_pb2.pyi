@@ -518,20 +518,22 @@ class Heartbeat(_message.Message):
     def __init__(self) -> None: ...
 
 class Settle(_message.Message):
-    __slots__ = ("number", "acks", "nacks", "extensions", "credits", "may_wait")
+    __slots__ = ("number", "acks", "nacks", "extensions", "credits", "may_wait", "reconnects")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ACKS_FIELD_NUMBER: _ClassVar[int]
     NACKS_FIELD_NUMBER: _ClassVar[int]
     EXTENSIONS_FIELD_NUMBER: _ClassVar[int]
     CREDITS_FIELD_NUMBER: _ClassVar[int]
     MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    RECONNECTS_FIELD_NUMBER: _ClassVar[int]
     number: int
     acks: _containers.RepeatedCompositeFieldContainer[OffsetRuns]
     nacks: _containers.RepeatedCompositeFieldContainer[Nack]
     extensions: _containers.RepeatedCompositeFieldContainer[Extension]
     credits: int
     may_wait: bool
-    def __init__(self, number: _Optional[int] = ..., acks: _Optional[_Iterable[_Union[OffsetRuns, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[Extension, _Mapping]]] = ..., credits: _Optional[int] = ..., may_wait: bool = ...) -> None: ...
+    reconnects: bool
+    def __init__(self, number: _Optional[int] = ..., acks: _Optional[_Iterable[_Union[OffsetRuns, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[Extension, _Mapping]]] = ..., credits: _Optional[int] = ..., may_wait: bool = ..., reconnects: bool = ...) -> None: ...
 
 class OffsetRuns(_message.Message):
     __slots__ = ("slot", "lease", "base", "runs", "cumulative")

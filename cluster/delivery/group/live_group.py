@@ -247,6 +247,8 @@ class LiveGroup:
             InvalidArgumentError: the message is malformed.
         """
         self.hear(session, now)
+        if message.reconnects:
+            session.awaited_until = now + self.state.definition.ack_timeout_ms / 1_000
         held = session.holder.in_flight
         try:
             self.acks.take(session, message, now)

@@ -28,7 +28,8 @@ class Seat:
         waited: the member has been away too long to reclaim its records, and keeps only its seat.
         over: the next change removes the seat, because a non-static member left or the grace period ended.
         inherited: an earlier leader stored the seat, so the member may have valid leases of that leader.
-        leased_until: the ghost has a stored lease of ``Receive``, which keeps the seat until this time.
+        leased_until: the ghost and the seat are kept until this time, because the ghost has a stored lease of
+            ``Receive``, or has announced a reconnection.
     """
 
     member: str
@@ -116,7 +117,7 @@ class Members:
             seat.away_since = now
         # A static member keeps its seat after an orderly stop, which is taken for a restart.
         seat.waited, seat.over = orderly, orderly and not seat.fixed
-        seat.ghost = None if orderly else session
+        seat.ghost, seat.leased_until = (None, 0.0) if orderly else (session, session.awaited_until)
         self._away[member] = seat
         return not orderly
 

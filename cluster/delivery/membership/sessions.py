@@ -30,6 +30,7 @@ class Session:
         in_turn: the stream reports when it waits, so that appends wake it only if needed; see ``turns``.
         holder: the owner of the stream's leases.
         renewed: the time of the member's last message, from which its leases time out.
+        awaited_until: the member has announced a reconnection, so its leases outlive the stream until then.
         silent: the leases have timed out, so the member gets no records until its next message.
         blameless: no record is charged an attempt when the stream ends.
         paused: the member asked for no records. ``breaker_is_open`` is set if it gave that reason.
@@ -71,6 +72,7 @@ class Session:
             share=RetryShare(hello.calls or hello.concurrency, is_handler=hello.own_topics is not None),
         )
         self.renewed = now
+        self.awaited_until = 0.0
         self.silent = False
         self.blameless = hello.plain
         self.paused = self.breaker_is_open = False

@@ -22,7 +22,7 @@ class Credits:
     paused: bool = False
     #: An open circuit breaker is the reason for the pause.
     breaker: bool = False
-    #: The client is about to close this connection, so it wants no more records on it.
+    #: The client is about to replace this connection. It wants no more records on it, and its probes say so.
     closing: bool = False
     #: The broker may send this many records before it is granted more.
     granted: int = 0

@@ -33,8 +33,8 @@ _SILENCE_SECONDS = 1.0
 _UNCHECKED_ROUNDS = 20
 #: This pause follows an internal error, because each join resets the normal backoff. Leases outlast it.
 _AFTER_A_BUG_SECONDS = 1.0
-#: A fork waits this long for the at-most-once records that are on their way.
-_DRAIN_SECONDS = 5.0
+#: A fork waits this long for the leader's answer before it disconnects a member.
+_PREPARE_SECONDS = 5.0
 #: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
 
@@ -75,15 +75,24 @@ class GroupStream(Link):
         FORKS.members.add(self)
 
     async def prepare_for_fork(self) -> None:
-        """Receive the at-most-once records that are on their way, because a disconnection would lose them."""
-        if not self.core.records.settled_before or self.is_away:
+        """Have the leader keep the leases, or receive the at-most-once records that are on their way."""
+        if self.is_away:
             return
         self.core.pause_connection()
         try:
-            async with asyncio.timeout(_DRAIN_SECONDS):
-                await self.drain()
+            async with asyncio.timeout(_PREPARE_SECONDS):
+                await (self.drain() if self.core.records.settled_before else self._announce_reconnection())
         except (TimeoutError, HoldfastError) as error:
-            logger.warning("group %s: a fork may lose at_most_once records: %r", self.core.hello.group, error)
+            text = "group %s: a fork may lose leases or at_most_once records, as no leader has answered: %r"
+            logger.warning(text, self.core.hello.group, error)
+
+    async def _announce_reconnection(self) -> None:
+        """Wait for the answer to a new probe, which tells the leader that the connection is closing."""
+        leases = self.core.leases
+        await self._until(lambda: self.is_away or not leases.is_asking)
+        leases.doubt()
+        self.flush_now()
+        await self._until(lambda: self.is_away or leases.is_valid())
 
     def _forget_at_forks(self, _: object) -> None:
         self.is_away = False

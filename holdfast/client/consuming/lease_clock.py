@@ -65,6 +65,11 @@ class LeaseClock:
                     self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
                 self._last_gap_us = now
 
+    def doubt(self) -> None:
+        """Rely on the leases only after the leader's next answer."""
+        self._was_away = True
+        self.set_timeout(self.timeout)
+
     def confirm(self) -> None:
         """Note the leader's answer."""
         self.is_asking, self._was_away, self._confirmed_us = False, False, self._asked_us

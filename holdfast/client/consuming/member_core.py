@@ -409,7 +409,8 @@ class MemberCore:
         if self.leases.is_asking or not self.leases.timeout:
             return bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat())
         self.leases.ask(is_probe=True)
-        return bus_pb2.SubscribeRequest(settle=bus_pb2.Settle(number=PROBE, may_wait=True))
+        probe = bus_pb2.Settle(number=PROBE, may_wait=True, reconnects=self.credits.closing)
+        return bus_pb2.SubscribeRequest(settle=probe)
 
     # -- from the broker ---------------------------------------------------------------
 

@@ -4,8 +4,8 @@ gRPC needs its threads, but a child has only the thread that forked. So gRPC is 
 possible: closed clients hold no gRPC objects, and clients of `connect_sync` disconnect briefly. An open
 asynchronous client keeps gRPC running. The child then gets an error if it opens a client.
 
-Brokers keep the leases of a disconnected member only briefly. So forks take turns, and each returns when the
-members are back in their groups.
+Brokers keep the leases of a member that announces its disconnection for the ack timeout. Overlapping forks
+could keep it away for longer, so forks take turns, and each returns when the members are back.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ _STOP_SECONDS = 30.0
 _RETRY_SECONDS = 1.0
 #: The fork and the calls that wait for it check their conditions at this interval.
 _POLL_SECONDS = 0.002
-#: While members are away, gRPC gets this long to stop before a fork searches the heap for its users.
-_QUICK_SECONDS = 0.5
+#: gRPC usually stops within this time. A worker's many forks wait so long before they search its large heap.
+_USUAL_SECONDS = 0.1
 #: A fork waits at most this long for a member that it has disconnected, and for one that was away already.
 _REJOIN_SECONDS, _JOIN_SECONDS = 5.0, 0.25
 #: The next fork leaves the clients connected for as long as the members took to return, at most this long.
@@ -95,8 +95,6 @@ class Forks:
         self._awaited: dict[Member, float] = {}
         #: The monotonic time before which no fork disconnects the members again.
         self._next_turn = -math.inf
-        #: The parts of gRPC that other libraries kept running before the last series of forks.
-        self._shared: set[str] = set()
         #: This list has an entry for each thread that is forking. No channel may be opened meanwhile.
         self.under_way: list[None] = []
         #: A client has been open since the last fork, so its gRPC objects may still exist.
@@ -144,8 +142,8 @@ class Forks:
         """Shut down the clients' part of gRPC before a fork, and note what is left for the child."""
         try:
             try:
-                if self.members and (threads := self._client_threads()):
-                    self._take_turn(list(threads))
+                if self.members and self._client_threads():
+                    self._take_turn()
             finally:
                 self.under_way.append(None)
             if self._used:
@@ -166,15 +164,13 @@ class Forks:
             return None
         return threads
 
-    def _take_turn(self, loops: list[object]) -> None:
-        """Wait until earlier forks have their members back, and do the slow work before the disconnection."""
+    def _take_turn(self) -> None:
+        """Wait until earlier forks have their members back."""
         self._turns.append(thread := threading.get_ident())
         while self._turns[0] != thread:
             time.sleep(_POLL_SECONDS)
         # Other threads' calls would never end if forks followed each other without a pause.
         time.sleep(max(0.0, self._next_turn - time.monotonic()))
-        if time.monotonic() - self._next_turn > _LONGEST_PAUSE:  # A series of forks shares one search.
-            self._shared = grpc_core.shared_parts(loops)
         self._awaited = {
             each: _JOIN_SECONDS if each.is_away else _REJOIN_SECONDS for each in list(self.members)
         }
@@ -182,13 +178,13 @@ class Forks:
     def _stop_grpc(self) -> None:
         """Disconnect the synchronous clients, and wait until gRPC has stopped or is known to keep running."""
         connections = list(self._connections)
-        if (threads := self._client_threads()) is None or (self._awaited and "poller" in self._shared):
+        if (threads := self._client_threads()) is None:
             return
         deadline = time.monotonic() + self._patience
         for connection in connections:
             if client := threads.get(connection.loop):
                 client.try_run(self._disconnect(connection), deadline - time.monotonic())
-        closed = time.monotonic()
+        closed, search_after = time.monotonic(), _USUAL_SECONDS if self._awaited else 0.0
         while time.monotonic() < deadline:
             polled = poller.is_running()
             # The thread that frees the last call still holds a lock of gRPC when the poller has ended, and
@@ -196,7 +192,7 @@ class Forks:
             for client in threads.values():
                 client.try_run(asyncio.sleep(0), deadline - time.monotonic())
             waited = time.monotonic() - closed
-            if not self._is_stopping(list(threads), waited) and polled == poller.is_running():
+            if not grpc_core.is_stopping([*threads], waited, search_after) and polled == poller.is_running():
                 self._patience = _STOP_SECONDS
                 return
             time.sleep(min(max(_POLL_SECONDS, waited / 4), 0.1))
@@ -207,14 +203,6 @@ class Forks:
         members = [each for each in self._awaited if each.connection is connection]
         await asyncio.gather(*[each.prepare_for_fork() for each in members])
         await connection.disconnect()
-
-    def _is_stopping(self, loops: list[object], waited: float) -> bool:
-        """Tell whether gRPC is still stopping. The heap is searched last, as that can outlast leases."""
-        if not self._awaited or waited > _QUICK_SECONDS:
-            return grpc_core.is_stopping(loops, waited)
-        if waited > _QUICK_SECONDS / 10 and poller.is_running():
-            gc.collect(1)  # The error of an interrupted call may be in a new reference cycle.
-        return bool(grpc_core.running_parts() - self._shared)
 
     def after_in_parent(self) -> None:
         """Allow new channels in the parent after a fork, and wait until the members are back."""

@@ -29,7 +29,7 @@ _NEEDS_ALL_HANDLERS = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80)
 #: A new thread sets its own name, so a child waits this long for the timer's name to appear.
 _NAMING_SECONDS = 5.0
 #: If gRPC runs this long without a visible channel, something hidden uses it, such as a channel that
-#: ``gc.freeze`` has taken out of the collector's lists. Brokers keep a member's leases for 1.5 s.
+#: ``gc.freeze`` has taken out of the collector's lists.
 _HIDDEN_USER_SECONDS = 1.0
 
 
@@ -61,23 +61,7 @@ class Remains:
         return self.fault
 
 
-def running_parts() -> set[str]:
-    """Return which of gRPC's ``poller`` and ``core`` still run."""
-    if poller.is_running():
-        return {"poller", "core"}
-    return {"core"} if _threads() else set()
-
-
-def shared_parts(loops: Sequence[object]) -> set[str]:
-    """Collect the garbage, and return the parts that would run without the channels of these loops."""
-    gc.collect()
-    kinds = {type(each) for each in _find(_ASYNC_USERS | _SYNC_USERS) if not _is_channel_of(loops, each)}
-    if kinds & _ASYNC_USERS:
-        return {"poller", "core"}
-    return {"core"} if kinds else set()
-
-
-def is_stopping(loops: Sequence[object], waited: float) -> bool:
+def is_stopping(loops: Sequence[object], waited: float, search_after: float) -> bool:
     """Tell whether gRPC still runs, but only for closed channels of these event loops.
 
     gRPC's poller ends when the last asynchronous channel or call is freed. A thread of the core may release
@@ -86,7 +70,10 @@ def is_stopping(loops: Sequence[object], waited: float) -> bool:
 
     Args:
         waited: the seconds since the channels were closed.
+        search_after: the seconds after which the heap is searched for gRPC's users.
     """
+    if waited < search_after:
+        return poller.is_running() or bool(_threads())
     if poller.is_running():
         gc.collect()  # A reference cycle may keep an ended call alive.
     kinds = _ASYNC_USERS

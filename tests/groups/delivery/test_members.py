@@ -62,6 +62,20 @@ def test_who_does_not_loses_both() -> None:
     assert members.empty
 
 
+def test_an_announced_reconnection_keeps_seat_and_records_only_once() -> None:
+    members = Members(REJOIN)
+    one = seated(members, session("a"))
+    one.awaited_until = 40.0
+    members.depart(one, 10.0, orderly=False)
+    assert members.tick(39.0) == ([], False)
+    assert members.next_time() == 40.0
+    again = session("a")
+    again.welcomed = True
+    assert members.arrive(again) == (one, True)
+    members.depart(again, 39.0, orderly=False)
+    assert members.next_time() == 39.0 + REJOIN
+
+
 def test_a_static_member_keeps_its_seat_longer_than_its_records() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a", grace_ms=60_000))

@@ -11,12 +11,13 @@ from tests.support.shell import QUIET_FORKS, environment
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="forks")]
 
 WORKER = """
-import asyncio, gc, itertools, multiprocessing, os, signal, subprocess, sys, threading, time, holdfast
+import asyncio, itertools, multiprocessing, os, signal, subprocess, sys, threading, time
 from concurrent.futures import ProcessPoolExecutor
 
 address, topic, client = sys.argv[1:4]
 options = {{}}
 {program}
+import holdfast  # The program's hooks of a fork thus run while the client is disconnected.
 
 def handle(job: int, record: holdfast.Record):
     os.write(1, b"%d:%d " % (job, record.attempt))
@@ -101,15 +102,28 @@ def work(job):
     work_off(program, client, jobs=2)
 
 
-def test_forks_in_several_calls_cost_no_lease_and_children_publish(work_off):
+def test_a_slow_fork_costs_no_lease_and_its_child_publishes(work_off):
     program = """
-# Forks that overlap, or that follow each other at once, would keep the member away for over 1.5 s.
-os.register_at_fork(before=lambda: time.sleep(0.1))
-find = gc.get_objects
-gc.get_objects = lambda: time.sleep(2) or find()  # A large heap takes this long to search.
+os.register_at_fork(before=lambda: time.sleep(2))  # Brokers wait 1.5 s for a member that just vanishes.
 
 def work(job):
-    end = time.monotonic() + 4
+    if not (child := os.fork()):
+        bus.publish(f"{topic}.out", job)
+        os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0
+"""
+    assert work_off(program, "sync", jobs=1) == [0]
+
+
+@pytest.mark.release
+def test_forks_in_several_calls_cost_no_lease(work_off):
+    program = """
+# Forks that overlap, or that follow each other at once, would keep the member away beyond the ack timeout.
+options = {"ack_timeout": 5}
+os.register_at_fork(before=lambda: time.sleep(0.1))
+
+def work(job):
+    end = time.monotonic() + 8
     for number in itertools.takewhile(lambda _: time.monotonic() < end, itertools.count()):
         if not (child := os.fork()):
             if not number:
