@@ -94,12 +94,12 @@ FATES: list[tuple[Exception, dict[str, Any], int, str]] = [
         1,
         "INFO orders[0]@5 is retried in 5 s (attempt 1), as the handler asked: busy",
     ),
-    (ParkRecord(60, "wait"), {}, 1, "INFO orders[0]@5 is set aside for 60 s, as the handler asked: wait"),
+    (ParkRecord(60, "wait"), {}, 1, "INFO orders[0]@5 is parked for 60 s, as the handler asked: wait"),
     (
         ParkRecord(reason="wait"),
         {},
         1,
-        "INFO orders[0]@5 is set aside until `holdfast group restore billing -t orders -p 0 -o 5`, as the "
+        "INFO orders[0]@5 is parked until `holdfast group restore billing -t orders -p 0 -o 5`, as the "
         "handler asked: wait",
     ),
 ]

@@ -201,7 +201,7 @@ class FailureLog:
         if outcome is Outcome.REJECT:
             return f"goes to {policy.dead_letter}"
         if outcome is Outcome.PARK:
-            return f"is set aside {_until(delay, self._options.group, record)}"
+            return f"is parked {_until(delay, self._options.group, record)}"
         if outcome is Outcome.RELEASE:
             return "is given back, with no attempt charged"
         attempt = f"attempt {record.attempt}" + (f" of {policy.attempts}" if policy.attempts else "")
