@@ -146,7 +146,7 @@ class Supervisor:
             return _Process(process.pause)
         if code is None:
             process.ask(_REPORT)
-        elif code == _USAGE and not process.pause:
+        elif code == _USAGE and not process.pause and process.status.state is WorkerState.STARTING:
             self._stop()  # No restart can correct the command line or the program.
         elif process.restart_at == math.inf:
             process.close()

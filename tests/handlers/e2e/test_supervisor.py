@@ -138,19 +138,21 @@ async def test_a_program_that_cannot_be_imported_ends_the_supervisor(tmp_path):
 
 
 @pytest.mark.quick
-def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatch):
+@pytest.mark.parametrize("code", [1, 2])  # Status 2 means a wrong program only during the start.
+def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatch, code):
     clock = SimpleNamespace(monotonic=lambda: now)
-    ended = SimpleNamespace(pid=7, poll=lambda: 1, wait=lambda: 1)
+    ended = SimpleNamespace(pid=7, poll=lambda: code, wait=lambda: code)
     monkeypatch.setattr(supervisor, "time", clock)
     monkeypatch.setattr(supervisor, "sys", SimpleNamespace(executable="", orig_argv=[], platform=""))
     monkeypatch.setattr(supervisor.subprocess, "Popen", lambda *_, **__: ended)
     monkeypatch.setattr(supervisor.os, "killpg", lambda *_: None)
     now, pauses = 0.0, []
     keep_running, process = supervisor.Supervisor(1, 0)._keep_running, supervisor._Process()
+    process.status = holdfast.WorkerStatus(holdfast.WorkerState.WORKING)
     for lifetime in [1] * 8 + [31]:
         now += lifetime
         assert keep_running(process) is keep_running(process) is process
-        assert str(process.status).startswith("waiting: ended with status 1")
+        assert str(process.status).startswith(f"waiting: ended with status {code}")
         pauses.append(process.restart_at - now)
         now = process.restart_at
         process = keep_running(process)
