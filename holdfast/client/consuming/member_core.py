@@ -29,6 +29,8 @@ from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import RELEASE, Verdict
 from holdfast.client.transport.failures import from_result
 from holdfast.errors import FailedPreconditionError, UnavailableError
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import plain
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.member_stream")
@@ -592,8 +594,8 @@ class MemberCore:
         self.decisions.append(Signal.PROGRESS)
         for place, it in self.records.answered(settled):
             refused = events.AckRefused(*place, it.first_offset, it.last_offset, from_result(it.error))
-            logger.debug("group %s: %s", self.hello.group, refused)
-            self.decisions.append(refused)
+            text = f"the outcome of {format_place(*place, it.first_offset)} was refused: {refused.error}"
+            self.decisions += Warn(f"group {self.hello.group}: {plain(text)}"), refused
         if settled.number == PROBE or PROBE in settled.also[:]:
             if self._records.open and self.leases.may_have_expired():
                 # Reconnect, because only a Welcome lists the records that this member still holds.

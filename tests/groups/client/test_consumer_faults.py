@@ -135,7 +135,7 @@ async def test_auto_ack() -> None:
         assert cluster.committed[("t", 0)] == 7
 
 
-async def test_a_refused_ack_is_an_event() -> None:
+async def test_a_refused_ack_is_an_event_and_a_warning(caplog) -> None:
     events: list[holdfast.SubscriptionEvent] = []
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 3, partitions=1)
@@ -151,6 +151,7 @@ async def test_a_refused_ack_is_an_event() -> None:
         )
         refused = next(event for event in events if isinstance(event, holdfast.AckRefused))
         assert (refused.first_offset, refused.error.reason) == (100, "NOT_DELIVERED")
+        assert "group g: the outcome of t[0]@100 was refused" in caplog.text
         assert len(await subscription.take(2)) == 2
         await subscription.abandon()
 
