@@ -263,7 +263,11 @@ class HandlerHost:
     async def _all(self, grace: float) -> None:
         tasks = [asyncio.ensure_future(failure_of(runner)) for runner in self._runners]
         try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            failures = [task.result() for task in done if not task.cancelled() and task.result()]
+            if failures and any(runner.busy for runner in self._runners):
+                # The error is raised only after the grace, which long jobs may need in full.
+                logger.error("a handler has stopped, so the worker stops too", exc_info=failures[0])
             if not self._stopped and not self._restarts:
                 # A runner has failed or the client is closed, so the other runners stop gracefully.
                 self.stop(grace)

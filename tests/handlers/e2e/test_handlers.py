@@ -212,6 +212,32 @@ async def test_without_a_loop(tmp_path: Path) -> None:
     assert seen == set(range(20))
 
 
+async def test_a_stopped_handler_is_logged_while_a_long_job_goes_on(tmp_path: Path, caplog) -> None:
+    began, may_end = asyncio.Event(), asyncio.Event()
+    async with single(tmp_path) as node, connect(node) as bus:
+        await publish(bus, 1)
+
+        @bus.subscriber("orders", group="long")
+        async def long_job(order: Order) -> None:
+            began.set()
+            await may_end.wait()
+
+        @bus.subscriber("orders", group="exits")
+        async def bill(order: Order) -> None:
+            await began.wait()
+            sys.exit(3)
+
+        async def run() -> None:
+            with pytest.raises(SystemExit):
+                await bus.run(grace=600)
+
+        running = asyncio.create_task(run())
+        await eventually(lambda: "a handler has stopped" in caplog.text)
+        assert not running.done()
+        may_end.set()
+        await running
+
+
 def _exit_in_a_handler(address: str) -> None:
     with holdfast.connect_sync(address) as bus:
 
