@@ -173,7 +173,7 @@ class _LetterTable:
         if not self._started:
             say("\t".join(self._columns))
             self._started = True
-        say("\t".join(cells))
+        say("\t".join(cell.replace("\t", "\\t") for cell in cells))
 
     def flush(self) -> None:
         if self._page:

@@ -455,10 +455,10 @@ def test_dead_letters_are_listed_redriven_and_discarded(holdfast: Holdfast, endp
             facts = {"group": "invoicing", "topic": "source", "partition": "0", "offset": str(number)}
             facts |= {"attempts": "5", "errors": json.dumps([[1_700_000_000_000_000, error]])}
             headers = {f"holdfast-dead-{name}": value for name, value in facts.items()}
-            bus.publish("given-up", b"v%d" % number, "job-7", headers=headers | {"customer": "acme"})
+            bus.publish("given-up", b"v%d" % number, "job-7", headers=headers | {"customer": "ac\tme"})
         bus.create_group("invoicing", GroupDefinition(topics=["source"], ordering="key", fair_by="customer"))
     rows = [line.split("\t") for line in holdfast("dead-letter", "list", "given-up").stdout.splitlines()]
-    assert [row[6:] for row in rows[:2]] == [["KEY", "TENANT"], ["job-7", "acme"]]
+    assert [row[6:] for row in rows[:2]] == [["KEY", "TENANT"], ["job-7", r"ac\tme"]]
     assert [(row[0], row[1], row[2], row[3], row[5]) for row in rows] == [
         ("DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "LAST ERROR"),
         ("given-up[0]@0", "invoicing", "source[0]@0", "5", "db down"),
