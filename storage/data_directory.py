@@ -28,13 +28,13 @@ from holdfast.common.ownership import inherit_owner
 from holdfast.errors import DataDirectoryError, StorageError
 from holdfast.storage.directory_lock import LOCK_NAME, DirectoryLock
 from holdfast.storage.lmdb_store import Housing
-from holdfast.storage.write_ahead import AHEAD_NAME
+from holdfast.storage.write_ahead import AHEAD_NAME, PREPARED_NAME
 
 _CURRENT = "CURRENT"
 _CURRENT_NEW = "CURRENT.new"
 _ENVIRONMENT = re.compile(r"env-(\d{6,})")
 #: The files that a broker writes into an environment.
-_ENVIRONMENT_FILES = ("data.mdb", "lock.mdb", AHEAD_NAME)
+_ENVIRONMENT_FILES = ("data.mdb", "lock.mdb", PREPARED_NAME, AHEAD_NAME)
 
 
 class DataDirectory(Housing):
@@ -79,10 +79,10 @@ class DataDirectory(Housing):
             DataDirectoryError: CURRENT is damaged, or names what is not there.
         """
         try:
-            name = (self.path / _CURRENT).read_text().strip()
+            name = (self.path / _CURRENT).read_text(errors="replace").strip()
         except FileNotFoundError:
             return None
-        except (OSError, UnicodeDecodeError) as error:
+        except OSError as error:
             raise DataDirectoryError(f"cannot read {self.path / _CURRENT}: {error}") from error
         if not _ENVIRONMENT.fullmatch(name) or not (self.path / name / "data.mdb").is_file():
             raise DataDirectoryError(

@@ -8,6 +8,8 @@ the last reader closes the environment.
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -17,10 +19,33 @@ import lmdb
 
 from holdfast.common.ownership import inherit_owner
 from holdfast.errors import ClosedError, StorageError
+from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
+from holdfast.storage.write_ahead import EPOCH
 
 #: This many reader slots are enough for all concurrent reads and exports of a broker.
 _MAX_READERS = 512
+
+#: LMDB raises these errors for a damaged file.
+DAMAGE = (
+    lmdb.CorruptedError,
+    lmdb.IncompatibleError,
+    lmdb.InvalidError,
+    lmdb.PageFullError,
+    lmdb.PageNotFoundError,
+    lmdb.VersionMismatchError,
+)
+
+#: This program reads every page in use. A compacting copy reads the free list too, but not large values.
+_READ_ALL = """
+import lmdb, os, sys
+env = lmdb.open(sys.argv[1], readonly=True, lock=False, max_dbs=len(sys.argv))
+env.copyfd(os.open(os.devnull, os.O_WRONLY), compact=True)
+for name in sys.argv[2:]:
+    with env.begin(env.open_db(name.encode(), create=False)) as txn:
+        for row in txn.cursor():
+            pass
+"""
 
 Database = Any  # This is py-lmdb's handle of a named table, whose class is private.
 
@@ -56,6 +81,8 @@ class Environment:
                 max_spare_txns=16,
                 mode=0o640,
             )
+            self._check_size()
+            self._check_names()
             self.dbs: dict[Table, Database] = {
                 table: self.env.open_db(table.value.encode()) for table in Table
             }
@@ -64,7 +91,29 @@ class Environment:
             # The lmdb package reports EACCES as ReadonlyError.
             denied = isinstance(error, lmdb.ReadonlyError | PermissionError)
             cure = "; give the data directory to the broker's user with `chown -R`" if denied else ""
+            cure = f"; {START_OVER}" if isinstance(error, DAMAGE) else cure
             raise StorageError(f"cannot open the environment {path}: {error}{cure}") from error
+
+    def _check_size(self) -> None:
+        """Refuse a truncated file, in which a read would end the process with SIGBUS."""
+        file = self.path / "data.mdb"
+        if file.stat().st_size >= (self.env.info()["last_pgno"] + 1) * self.env.stat()["psize"]:
+            return
+        # A sound file can be short too, because LMDB never writes pages that one transaction takes and frees.
+        command = [sys.executable, "-c", _READ_ALL, str(self.path), *(table.value for table in Table)]
+        if subprocess.run(command, capture_output=True, check=False).returncode < 0:
+            self.env.close()
+            raise StorageError(f"{file} is truncated; {START_OVER}")
+
+    def _check_names(self) -> None:
+        """Refuse a table whose name is damaged, because LMDB would create an empty one in its place."""
+        with self.env.begin() as txn:
+            found = set(txn.cursor().iternext(values=False)) - {EPOCH}
+        known = {table.value.encode() for table in Table}
+        # An older release has fewer tables and a newer one has more, but none has both.
+        if found - known and known - found:
+            self.env.close()
+            raise StorageError(f"the list of tables in {self.path} is damaged; {START_OVER}")
 
     def enter(self) -> bool:
         """Register a reader. Return False if the environment is retired or closed."""

@@ -89,7 +89,7 @@ def check_identity(r: Reader, cluster_id: str, node_id: str, where: str) -> None
 def _check(
     found: tuple[int, str, str] | None, cluster_id: str, node_id: str, where: str, release: str = ""
 ) -> None:
-    if found is None:
+    if found is None or "" in found:
         raise DataDirectoryError(
             f"{where} holds no Holdfast identity; give the broker an empty directory, "
             "or restore this one from a backup"

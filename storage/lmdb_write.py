@@ -12,7 +12,8 @@ from typing import Any, NoReturn
 import lmdb
 
 from holdfast.errors import ClosedError, StorageError, StorageFullError
-from holdfast.storage.environment import Environment
+from holdfast.storage.damage import START_OVER
+from holdfast.storage.environment import DAMAGE, Environment
 from holdfast.storage.lmdb_view import UNSEALED, View, read_error
 from holdfast.storage.overlay import Overlay
 from holdfast.storage.port import MAX_KEY_BYTES, Table, Writer
@@ -45,7 +46,7 @@ _COMMIT_FREED = 4 << 20
 _FIXED_PAGES = 3
 
 
-def _is_full(error: lmdb.Error) -> bool:
+def _is_full(error: lmdb.Error | OSError) -> bool:
     return isinstance(error, lmdb.MapFullError) or getattr(error, "code", None) in _NO_SPACE
 
 
@@ -54,7 +55,7 @@ def _remedy(error: lmdb.Error | OSError, folder: Path) -> str:
     # LMDB calls a write that was cut short by a full disk an I/O error.
     if code in _NO_SPACE or (code == errno.EIO and _has_no_room(folder)):
         return "the disk is full: free space on it, and start this broker again"
-    return "end the process and start again"
+    return START_OVER if isinstance(error, DAMAGE) else "end the process and start again"
 
 
 def _has_no_room(folder: Path) -> bool:
@@ -153,7 +154,8 @@ class LmdbWriter(View, Writer):
             raise StorageError(
                 f"key of {len(key)} bytes in table {table.value}; 1 to {MAX_KEY_BYTES} allowed"
             ) from error
-        raise StorageError(f"writing table {table.value} failed: {error}") from error
+        cure = f"; {START_OVER}" if isinstance(error, DAMAGE) else ""
+        raise StorageError(f"writing table {table.value} failed: {error}{cure}") from error
 
     def seal_rows(self, table: Table) -> None:
         """Add a seal to each row of a table that was written in format 1."""
@@ -182,7 +184,7 @@ def _used_pages(environment: Environment) -> int:
         with environment.env.begin() as txn:
             stats = [txn.stat(db) for db in environment.dbs.values()]
     except lmdb.Error as error:
-        raise StorageError(f"cannot count the pages in use: {error}") from error
+        raise StorageError(f"cannot count the pages in use: {error}; {START_OVER}") from error
     return _FIXED_PAGES + sum(
         stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats
     )
@@ -234,9 +236,8 @@ class WriteSide:
                 self._writer = LmdbWriter(self.environment)
                 self._writer.replay(changes)
                 self.commit()
-            ahead.start(self._epoch)
             self.overlays = (Overlay(self._epoch), None)
-            ahead.prepare()
+            ahead.prepare(self._epoch)
         except StorageFullError as error:
             if self._writer is not None:
                 raise
@@ -244,7 +245,7 @@ class WriteSide:
             logger.info("nothing is written ahead of commits: %s", error)
             self.close_ahead()
         except lmdb.Error as error:
-            raise StorageError(f"cannot read the number of the last commit: {error}") from error
+            raise StorageError(f"cannot read the number of the last commit: {error}; {START_OVER}") from error
 
     @property
     def failed(self) -> str | None:
@@ -305,7 +306,9 @@ class WriteSide:
         try:
             writer.txn.put(EPOCH, pack_epoch(self._epoch + 1))
             writer.txn.commit()
-        except lmdb.Error as error:
+            if self._ahead is not None:
+                self._ahead.start(self._epoch + 1)
+        except (lmdb.Error, OSError) as error:
             # LMDB calls a write that was cut short by a full disk an I/O error.
             if self._staged and (_is_full(error) or getattr(error, "code", None) == errno.EIO):
                 raise StorageFullError(f"no space for the snapshot: {error}") from error
@@ -315,8 +318,6 @@ class WriteSide:
         self.commits += 1
         self._epoch += 1
         self.overlays = (self.overlays[1] or Overlay(self._epoch), None)
-        if self._ahead is not None:
-            self._ahead.start(self._epoch)
 
     def persist(self) -> None:
         """Make the open transaction durable, by the write-ahead log if possible; see ``Store.persist``."""

@@ -20,12 +20,17 @@ again: what lies behind them belongs to an older epoch, which nobody asks for an
 
 A record that a crash cut short fails its CRC, and was not acknowledged. One that fails although a
 later record of its epoch is whole was not cut short: that is damage, and the store is not opened.
-As in any log of this kind, damage to the very last record cannot be told from a crash.
+As in any log of this kind, damage to the very last record cannot be told from a crash, so both are logged.
+
+Each epoch begins with an empty record, which the first real one overwrites. It reveals a lost commit, and
+tells the file from one that was zeroed. The empty file ``PREPARED`` says that the log has had its full size.
+It is missing in stores of releases before 0.8, and in those that never had room for the log.
 """
 
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import struct
 import sys
@@ -43,6 +48,8 @@ from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
 from holdfast.storage.seal import SEAL_BYTES
 
+logger = logging.getLogger(__name__)
+
 #: Changes with more bytes of keys and values than this are committed directly, so that they are not written
 #: twice. A limit of 512 KiB improves the typical delivery latency, but not the 99th percentile.
 AHEAD_CHANGES = 64 << 10
@@ -56,6 +63,7 @@ RELEASE = b"release"
 EPOCH = b"epoch"
 
 AHEAD_NAME = "ahead.wal"
+PREPARED_NAME = "PREPARED"
 _CRC = struct.Struct(">I")
 _MAGIC = b"HFWA"
 _HEAD = struct.Struct(">4sIQI")
@@ -132,7 +140,7 @@ class WriteAhead:
     """Manages one environment's write-ahead file, on the writer's thread.
 
     Raises:
-        StorageError: the file cannot be opened.
+        StorageError: the file cannot be opened, or has lost its content.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -140,7 +148,14 @@ class WriteAhead:
         self._number = 0
         self._end = 0
         self._path = folder / AHEAD_NAME
+        self._prepared = folder / PREPARED_NAME
         try:
+            if self._prepared.exists() and not _is_whole(self._path):
+                raise StorageError(
+                    f"{self._path} is missing, truncated or zeroed, so this broker may lack acknowledged "
+                    f"records; {START_OVER}. Only for a single broker without a backup: to accept the loss, "
+                    f"delete {self._prepared}"
+                )
             self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         except OSError as error:
             raise StorageError(f"cannot open {self._path}: {error}") from error
@@ -159,11 +174,17 @@ class WriteAhead:
         return list(self._read(epoch, release))
 
     def start(self, epoch: int) -> None:
-        """Restart at the beginning of the file, because commit ``epoch`` made all records obsolete."""
-        self._epoch, self._number, self._end = epoch, 0, 0
+        """Restart at the beginning of the file, because commit ``epoch`` made all records obsolete.
 
-    def prepare(self) -> None:
-        """Write every block of the file once, so that later flushes need not allocate blocks.
+        Raises:
+            OSError: the disk failed.
+        """
+        self._epoch, self._number, self._end = epoch, 0, 0
+        # No promise rests on the empty record, so a commit does not wait for its flush.
+        self._write(b"")
+
+    def prepare(self, epoch: int) -> None:
+        """Write every block of the file once, so that later flushes need not allocate blocks, and start.
 
         Raises:
             StorageFullError: the disk has no room for the file.
@@ -173,6 +194,7 @@ class WriteAhead:
             if os.fstat(self._fd).st_size != AHEAD_FILE:
                 os.pwrite(self._fd, bytes(AHEAD_FILE), 0)
                 os.ftruncate(self._fd, AHEAD_FILE)
+            self.start(epoch)
             # Flush an existing file too, because its creator may have crashed before the flush.
             flush_file(self._fd)
             if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
@@ -180,6 +202,10 @@ class WriteAhead:
                 # each flush.
                 os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
             flush_directory(self._path.parent)
+            if not self._prepared.exists():
+                self._prepared.touch(0o640)
+                inherit_owner(self._prepared)
+                flush_directory(self._path.parent)
         except OSError as error:
             full = error.errno in (errno.ENOSPC, errno.EDQUOT)
             raise (StorageFullError if full else StorageError)(
@@ -203,14 +229,17 @@ class WriteAhead:
         body = b"".join(parts)
         if self._end + _HEADER + len(body) > AHEAD_FILE:
             return False
+        self._write(body)
+        flush_data(self._fd)
+        self._end += _HEADER + len(body)
+        self._number += 1
+        return True
+
+    def _write(self, body: bytes) -> None:
         sealed = _HEAD.pack(_MAGIC, len(body), self._epoch, self._number) + body
         record = _CRC.pack(google_crc32c.value(sealed)) + sealed
         if os.pwrite(self._fd, record, self._end) != len(record):
             raise OSError(f"a record of {len(record)} bytes was cut short")
-        flush_data(self._fd)
-        self._end += len(record)
-        self._number += 1
-        return True
 
     def close(self) -> None:
         os.close(self._fd)
@@ -238,6 +267,28 @@ class WriteAhead:
             at, number = end, number + 1
         if _goes_on(data, at, epoch, number):
             raise StorageError(f"{self._path} is damaged in record {number}; {START_OVER}")
+        if _was_begun(data, at, epoch, number):
+            logger.warning(
+                "dropped the last record of %s, which fails its checksum. After a power cut, that is "
+                "harmless. Otherwise the disk is damaged, and acknowledged records may be missing here: %s",
+                self._path,
+                START_OVER,
+            )
+
+
+def _is_whole(path: Path) -> bool:
+    """Tell whether a prepared file still has its size, and begins with more than zeros."""
+    if not path.exists() or path.stat().st_size < AHEAD_FILE:
+        return False
+    with path.open("rb") as file:
+        return any(file.read(_HEADER))
+
+
+def _was_begun(data: bytes, at: int, epoch: int, number: int) -> bool:
+    """Tell whether the expected record's header lies at ``at``, even if one of its fields is damaged."""
+    head = data[at + _CRC.size : at + _HEADER].ljust(_HEAD.size, b"\0")
+    magic, _, found, place = _HEAD.unpack(head)
+    return any(head) and (magic == _MAGIC) + (found == epoch) + (place == number) > 1
 
 
 def _record_at(data: bytes, at: int) -> tuple[int, int, int, int] | None:

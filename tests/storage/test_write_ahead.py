@@ -262,7 +262,7 @@ def test_an_installed_snapshot_is_written_ahead_too(tmp_path: Path) -> None:
 
 
 def test_without_room_for_it_everything_is_committed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def full(self: WriteAhead) -> None:
+    def full(self: WriteAhead, epoch: int) -> None:
         raise StorageFullError("no room")
 
     monkeypatch.setattr(WriteAhead, "prepare", full)
