@@ -9,6 +9,7 @@ order are damage, too.
 from __future__ import annotations
 
 import logging
+import struct
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -16,7 +17,7 @@ from holdfast.cluster import events
 from holdfast.cluster.ports import EventSink
 from holdfast.errors import StorageError
 from holdfast.storage import journal
-from holdfast.storage.damage import START_OVER, DamagedRowError
+from holdfast.storage.damage import DamagedRowError, damaged_table
 from holdfast.storage.port import Reader, Store, Table
 
 logger = logging.getLogger(__name__)
@@ -80,19 +81,15 @@ class Scrub:
         """Check the next rows, and return when the next step is due, in seconds on the clock of ``now``.
 
         Raises:
-            StorageError: a table cannot be read at all; the next step goes on with the next one.
+            StorageError: the read cannot begin.
         """
         counters = self.counters
         before = (counters.rows, counters.bytes, counters.damaged, counters.passes)
         cost = 0
-        try:
-            with self._store.read() as reader:
-                base = _base(reader)
-                while cost < self._step_bytes and counters.passes == before[3]:
-                    cost += self._read(reader, base, self._step_bytes - cost)
-        except StorageError:
-            self._next_table()
-            raise
+        with self._store.read() as reader:
+            base = _base(reader)
+            while cost < self._step_bytes and counters.passes == before[3]:
+                cost += self._read(reader, base, self._step_bytes - cost)
         if self._emit is not None:
             rows, size, damaged, passes = before
             self._emit(
@@ -122,16 +119,18 @@ class Scrub:
                     self._found(journal.missing(journal.index_of(key)))
                 if cost >= budget:
                     return cost
-        except DamagedRowError as damage:
-            self._pass(table, damage.key)
-            self._found(damage)
-            return cost + _ROW_BYTES
+        except (StorageError, struct.error) as error:
+            if isinstance(error, DamagedRowError) and error.key and error.key >= self._start:
+                self._pass(table, error.key)
+                self._found(error)
+                return cost + _ROW_BYTES
+            self._found(damaged_table(table))
         self._next_table()
         return cost
 
     def _pass(self, table: Table, key: bytes) -> None:
         if key < self._start:
-            raise StorageError(f"the keys of table {table.value} are out of order: {START_OVER}")
+            raise damaged_table(table)
         self._start = key + b"\x00"
 
     def _check_entry(self, key: bytes, value: bytes, base: int) -> None:
@@ -161,5 +160,5 @@ class Scrub:
 def _base(reader: Reader) -> int:
     try:
         return journal.read_meta(reader).base_index
-    except DamagedRowError:
+    except (StorageError, struct.error):
         return _UNKNOWN  # The scrub reports this damage when it reaches the table META.

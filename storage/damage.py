@@ -10,11 +10,11 @@ from holdfast.storage.port import Table
 #: The advice for operators when a replica's stored data can no longer be trusted.
 START_OVER = (
     "stop this broker, empty its data directory and start it again: it catches up from the others; then "
-    "check its disk"
+    "check its disk. If no other broker has the data, keep the directory and restore a backup"
 )
 
 #: Tables whose rows can be taken from another replica; ``cluster/raft/repair.py`` says when.
-REPAIRABLE = frozenset((Table.JOURNAL, Table.INDEX))
+_REPAIRABLE = frozenset((Table.JOURNAL, Table.INDEX))
 
 
 class DamagedRowError(StorageError):
@@ -24,7 +24,7 @@ class DamagedRowError(StorageError):
 
     Attributes:
         table: the table of the damaged row.
-        key: the key of the damaged row.
+        key: the key of the damaged row. It is empty if the table's structure is damaged.
     """
 
     def __init__(
@@ -34,8 +34,18 @@ class DamagedRowError(StorageError):
         self.table = table
         self.key = key
 
+    @property
+    def is_repairable(self) -> bool:
+        """Tell whether another replica may be able to supply the row."""
+        return self.table in _REPAIRABLE and bool(self.key)
+
 
 def damaged_row(table: Table, key: bytes) -> DamagedRowError:
     """Build the error for a row whose seal (its checksum) does not match."""
     what = f"the row {key.hex()} of table {table.value} is damaged on this broker"
-    return DamagedRowError(table, key, what if table in REPAIRABLE else f"{what}: {START_OVER}")
+    return DamagedRowError(table, key, what if table in _REPAIRABLE else f"{what}: {START_OVER}")
+
+
+def damaged_table(table: Table) -> DamagedRowError:
+    """Build the error for a table whose pages are unreadable, or whose keys are out of place."""
+    return DamagedRowError(table, b"", f"table {table.value} is damaged on this broker: {START_OVER}")

@@ -24,7 +24,7 @@ import google_crc32c
 import msgspec
 
 from holdfast.errors import StorageError
-from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.damage import START_OVER, DamagedRowError, damaged_table
 from holdfast.storage.port import Reader, Table, Writer
 
 
@@ -59,8 +59,9 @@ _RUNS = b"raft.runs"  # The first index and the term of each run of equal terms 
 _SWEPT = b"raft.swept"  # Unreferenced rows have been deleted up to this index.
 _VACUUMED = b"raft.vacuumed"  # The files hold no bytes of records removed up to this index.
 _STAMP_KEY = b"raft.stamp"  # an applied index, then the time of the newest command up to it
+DAMAGE_KEY = b"raft.damage"  # The error for damage that no replica can repair.
 #: The keys in META that describe the log. They become invalid when the log is replaced.
-META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY))
+META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY, DAMAGE_KEY))
 
 #: A fresh store's log ends at this index. The first stored entry gets the next one.
 FIRST_BASE_INDEX = 1
@@ -361,7 +362,9 @@ def read_meta(r: Reader) -> RaftMeta:
     commit_index = min(_read_u64(r, _COMMIT), last_index)
     applied_index = _read_u64(r, _APPLIED)
     if applied_index > last_index:
-        raise StorageError(f"the log ends at {last_index}, but entry {applied_index} has been applied")
+        raise StorageError(
+            f"the log ends at {last_index}, but entry {applied_index} has been applied; {START_OVER}"
+        )
     return RaftMeta(term, voted_for, commit_index, applied_index, base_index, base_term, last_index)
 
 
@@ -483,4 +486,6 @@ def _last_index(r: Reader) -> int:
     base_index = _read_base(r)[0]
     last = r.last_key(Table.JOURNAL)
     # The rows still kept at the end of the table may all be below the base.
+    if last is not None and len(last) != _U64.size:
+        raise damaged_table(Table.JOURNAL)
     return base_index if last is None else max(base_index, _U64.unpack(last)[0])

@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 import lmdb
 
 from holdfast.errors import ClosedError, StorageError
-from holdfast.storage.damage import START_OVER, damaged_row
+from holdfast.storage.damage import START_OVER, damaged_row, damaged_table
 from holdfast.storage.environment import Database
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
@@ -102,7 +102,9 @@ class View(Reader):
                 # This inlines ``unsealed`` for speed, because a snapshot scans every row.
                 content = stored[_CONTENT]
                 if seal(key + content, seed) != stored[_SEAL]:
-                    raise damaged_row(table, key)
+                    # If a search does not find this row, its key is damaged and out of order.
+                    is_found = key and self.raw(table, key) == stored
+                    raise damaged_row(table, key) if is_found else damaged_table(table)
                 yield key, content
         except lmdb.Error as error:
             raise read_error(table, error) from error

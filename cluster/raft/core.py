@@ -129,7 +129,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             self, roster, self.histories, self.rejoin, self.changes, self.automatic_changes
         )
         self.departures = Departures(self, roster, self.released_peers, self.greeting)
-        self.repair = Repair(self)
+        self.repair = Repair(self, roster)
         self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
         self.trimming = Trimming(self, self.snapshots)
         self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots, self.trimming)

@@ -29,7 +29,7 @@ from holdfast.storage import journal as rows
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.damage import START_OVER, DamagedRowError
 from holdfast.storage.leaderships import Leadership
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader, Store, Table
 
 _BASE = Command(NO_OP, b"")
 _MARK_BYTES = 1 << 20
@@ -164,6 +164,8 @@ class StoreJournal:
         if not self._names_leaderships:
             return []
         try:
+            if self._store.writer().get(Table.META, rows.DAMAGE_KEY) is not None:
+                return []  # The damage may have hidden some of them.
             found = leaderships.read(self._store.writer())
             for start, term in zip(self._starts, self._terms, strict=True):
                 if start > self.applied_index and (first := self.command(start)).kind == NO_OP and first.data:

@@ -12,9 +12,11 @@ scrub. Peers are asked in turn, the leader first. A row is accepted only if it m
 * An entry that a peer's vacuum has stripped is accepted only below the base, and only if this node has
   applied as much as that peer had.
 
-Other rows can change with every entry, so a replica at another log index cannot supply them. Their damage
-is only reported. Applying stops if it needs such a row. A leader that needs one exits, if another node can
-lead.
+Other rows can change with every entry, so a replica at another log index cannot supply them. Nor can it
+mend a table's structure. A row with a damaged key looks absent, so the node's state may part from that of its
+peers without any error. Therefore the node exits as soon as the other voters are a majority without it. It
+stores that verdict, because the scrub may need hours to find the row again after a restart. Applying stops
+at once if it needs such a row, and so does a leader with peers.
 
 A damaged entry above the commit index is not dropped. A leader may have counted this node's ack, so voting
 as if the entry were missing could lose it. The node keeps the entry's index and term, neither serves nor
@@ -34,13 +36,14 @@ import google_crc32c
 from holdfast.cluster import events
 from holdfast.cluster.erasure.stripping import stripped_at
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.messages import Command, PeerFrame
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, OverloadedError, StorageError
 from holdfast.storage import erasures, rewrites
 from holdfast.storage import journal as rows
-from holdfast.storage.damage import REPAIRABLE, START_OVER, DamagedRowError
+from holdfast.storage.damage import START_OVER, DamagedRowError, damaged_table
 from holdfast.storage.partitions import lacks_batch
 from holdfast.storage.port import Table
 from holdfast.v1 import peer_pb2
@@ -77,6 +80,10 @@ class _Wanted:
     request_id: int
     since: float
     next_at: float
+    #: This node's applied index when it found the damage.
+    found_at: int
+    #: A later applied index at which a peer had no index row of this key, or 0.
+    absent_at: int = 0
     #: This node cannot apply or ship the log without the row.
     needed: bool = False
     tries: int = 0
@@ -88,8 +95,9 @@ class _Wanted:
 class Repair:
     """Tracks damaged rows and their repair. All methods except ``tell`` run on the engine's thread."""
 
-    def __init__(self, core: RaftState) -> None:
+    def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
+        self._roster = roster
         self.counters = RepairCounters()
         self._wanted: dict[_Key, _Wanted] = {}
         #: The rows that cannot be repaired, kept so that each is reported only once.
@@ -98,6 +106,12 @@ class Repair:
         self._repaired: list[object] = []
         self._led = False
         self._ended: list[Completed] = []
+        #: The first damage that cannot be repaired, and whether this process has stored it.
+        self._fatal: DamagedRowError | None = None
+        self._is_stored = False
+        with core.store.read() as reader:
+            if (stored := reader.get(Table.META, rows.DAMAGE_KEY)) is not None:
+                self.tell(DamagedRowError(Table.META, b"", stored.decode()))
 
     # -- reports of damage -------------------------------------------------------
 
@@ -137,13 +151,13 @@ class Repair:
         known = self._wanted.get(key)
         if known is not None:
             return known
-        repairable = damage.table in REPAIRABLE
+        repairable = damage.is_repairable
         if not repairable and key in self._hopeless:
             return None
         if (len(self._wanted) if repairable else len(self._hopeless)) >= MAX_WANTED:
             return None
         self.counters.found += 1
-        index = rows.index_of(damage.key) if damage.table is Table.JOURNAL else None
+        index = rows.index_of(damage.key) if repairable and damage.table is Table.JOURNAL else None
         logger.error(
             "damage found: %s. Replace the disk if that happens again",
             damage,
@@ -153,9 +167,10 @@ class Repair:
             core.emit(events.DamageFound(damage.table.value, index, repairable))
         if not repairable:
             self._hopeless.add(key)
+            self._fatal = self._fatal or damage
             return None
-        now = core.clock.monotonic()
-        wanted = self._wanted[key] = _Wanted(damage.table, damage.key, core.rng.getrandbits(62) | 1, now, now)
+        now, request_id = core.clock.monotonic(), core.rng.getrandbits(62) | 1
+        wanted = self._wanted[key] = _Wanted(*key, request_id, now, now, core.journal.applied_index)
         return wanted
 
     # -- time ------------------------------------------------------------------------
@@ -177,8 +192,8 @@ class Repair:
         """Process damage reports, and request the damaged rows from peers.
 
         Raises:
-            StorageError: this leader cannot go on without a row that nobody has, or that cannot be taken
-                from others.
+            StorageError: this node has damage that cannot be repaired, or this leader cannot go on without
+                a row that nobody has.
         """
         core = self._core
         while self._news:
@@ -186,7 +201,7 @@ class Repair:
             well = (damage.table, damage.key) not in self._wanted and self._reads(damage.table, damage.key)
             # If the row is readable now, the reporter saw a snapshot from before its repair.
             wanted = None if well else self._add(damage)
-            if needed and not well and damage.table not in REPAIRABLE and core.leading and core.followers:
+            if needed and not well and not damage.is_repairable and core.leading and core.followers:
                 raise damage
             if token is None:
                 continue
@@ -196,6 +211,8 @@ class Repair:
                 self._ended.append(Completed(token, None, _unrepaired(damage), 0))
             else:
                 wanted.waiting.append((token, deadline))
+        if self._fatal is not None and core.followers:
+            self._exit_unless_needed(self._fatal)
         if not self._wanted:
             return
         if core.leading and not self._led:
@@ -212,9 +229,26 @@ class Repair:
                 wanted.waiting = [item for item in wanted.waiting if item[1] > now]
                 self._end(late, StorageError("the damaged row was not repaired in time"))
 
+    def _exit_unless_needed(self, damage: DamagedRowError) -> None:
+        """Store the verdict on this node's data, and raise it unless the majority needs this node."""
+        core = self._core
+        if not self._is_stored:
+            self._is_stored = True
+            core.store.writer().put(Table.META, rows.DAMAGE_KEY, str(damage).encode())
+            core.persist_store()
+            logger.error(
+                "this broker cannot repair its data, and exits as soon as the other voters are a majority "
+                "without it. Until then it may give wrong answers, so start every broker that is down"
+            )
+        if self._roster.can_spare_this_node():
+            raise damage
+
     def _ask(self, wanted: _Wanted, now: float) -> None:
         core = self._core
         settings = core.settings
+        if 0 < wanted.absent_at <= core.journal.applied_index:
+            # No row of this key belongs to the state, so the key itself is damaged.
+            self._add(damaged_table(wanted.table))
         alone = not core.followers
         if (alone or now >= wanted.since + settings.repair_deadline) and not self._may_go_on(wanted):
             del self._wanted[wanted.table, wanted.key]
@@ -268,6 +302,8 @@ class Repair:
 
     def _reads(self, table: Table, key: bytes) -> bool:
         """Tell whether a row is readable, or is absent because it was truncated or trimmed."""
+        if not key:
+            return False
         writer = self._core.store.writer()
         try:
             if table is Table.JOURNAL:
@@ -299,7 +335,7 @@ class Repair:
                     reply.found = True
                     reply.index_key, reply.index_row = request.index_key, row
                     reply.crc32c = google_crc32c.value(request.index_key + row)
-                    reply.applied_index = core.journal.applied_index
+                reply.applied_index = core.journal.applied_index
             elif request.index:
                 self._find_entry(request, reply)
         except DamagedRowError as damage:
@@ -331,6 +367,9 @@ class Repair:
         key = reply.index_key or rows.row_key(reply.index)
         wanted = self._wanted.get((table, key))
         if not reply.found:
+            for asked in self._wanted.values():
+                if asked.request_id == reply.id and reply.applied_index >= asked.found_at:
+                    asked.absent_at = asked.absent_at or reply.applied_index
             self._ask_next(reply.id, now)
             return
         if wanted is None or wanted.request_id != reply.id or self._is_well(wanted):
@@ -346,7 +385,8 @@ class Repair:
             core.store.writer().put(Table.INDEX, key, reply.index_row)
             if core.store.writer().get(Table.INDEX, key) != reply.index_row:
                 raise StorageError(f"{_name(wanted)} cannot be read back; {START_OVER}")
-            core.journal.needs_commit = True
+            # Until LMDB commits, a reader's scan still meets the damaged row.
+            core.journal.needs_commit = core.journal.commit_owed = True
         else:
             command = Command(reply.kind, reply.command)
             if not self._fits(reply, command):
@@ -439,6 +479,7 @@ class Repair:
         for wanted in list(self._wanted.values()):
             self._done(wanted)
         self._hopeless.clear()
+        self._fatal, self._is_stored = None, False
 
 
 def _crc(index: int, term: int, command: Command) -> int:

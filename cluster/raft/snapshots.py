@@ -34,7 +34,7 @@ from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import InternalError, StorageError, StorageFullError
 from holdfast.storage import erasures, journal, snapshot
-from holdfast.storage.damage import REPAIRABLE, DamagedRowError
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import peer_pb2
 
@@ -178,7 +178,7 @@ class Snapshots:
             # A damaged row is never sent. It is repaired first, or another leader sends the snapshot.
             self._abandon(follower, now, str(damage))
             self._repair.want(damage)
-            if damage.table not in REPAIRABLE:
+            if not damage.is_repairable:
                 self._hand_over.tell_successor()
             sent = False
         except StorageError as error:

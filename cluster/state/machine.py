@@ -29,7 +29,7 @@ _OP_COUNT_AT = ENTRY_OVERHEAD - _OP_COUNT.size
 
 
 class ApplyError(Exception):
-    """Reports that a bug keeps an entry from being applied. The open transaction must be aborted.
+    """Reports that a bug or damage keeps an entry from being applied. The transaction must be aborted.
 
     Attributes:
         position: the place of the failing operation in the entry, from 0.

@@ -219,7 +219,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Broker {{ $labels.instance }} has found {{ $value }} damaged rows on its disk'
-          description: 'The broker repairs most rows from another broker. Read its log, and replace the disk if the damage recurs.'
+          description: 'Read its log. If it cannot repair its data, start all other brokers, and give it an empty disk when it has exited.'
 
       - alert: HoldfastOpenFiles
         expr: holdfast_open_files / holdfast_open_files_limit > 0.8

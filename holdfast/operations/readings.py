@@ -31,7 +31,8 @@ RULES = {
     "damaged_rows": _Rule(
         bool,
         "Broker {subject} has found damaged rows on its disk",
-        "Read its log. If the rows were repaired, restart it; if the damage recurs, replace its disk.",
+        "Read its log. If the rows were repaired, restart it. If not, or if the damage recurs, start all "
+        "other brokers and replace its disk.",
         "cluster digest",
     ),
     "open_files": _Rule(

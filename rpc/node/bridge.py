@@ -33,7 +33,7 @@ from holdfast.errors import (
     from_reason,
 )
 from holdfast.rpc.node.watches import Audience, PartitionKey, Watch, Watches
-from holdfast.storage.damage import REPAIRABLE, DamagedRowError
+from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
@@ -264,7 +264,7 @@ class EngineBridge:
         try:
             yield
         except DamagedRowError as damage:
-            if damage.table not in REPAIRABLE:
+            if not damage.is_repairable:
                 await self.repair(damage, timeout, needed=True)
             raise
 

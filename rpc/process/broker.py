@@ -59,6 +59,7 @@ from holdfast.rpc.services.monitoring.activity import ActivityService
 from holdfast.rpc.services.monitoring.readings import Reading
 from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
+from holdfast.storage.damage import START_OVER
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE
 from holdfast.storage.origin import mark_original
@@ -550,8 +551,9 @@ class Broker:
         advice = "Remove the cause and restart it"
         if isinstance(error, ApplyError):
             advice = (
-                "This is a bug in Holdfast. If all brokers stop here and no release corrects it, give up the "
-                f"operation with `holdfast recover {self.settings.data_path} --skip-entry {error.index}`"
+                f"If only this broker stops here, its data is damaged: {START_OVER}. If all brokers stop "
+                "here, this is a bug in Holdfast. Unless a release corrects it, give up the operation with "
+                f"`holdfast recover {self.settings.data_path} --skip-entry {error.index}`"
             )
         logger.critical("the engine has failed; this broker has stopped serving: %s. %s", error, advice)
         if self._bridge is not None:

@@ -127,13 +127,17 @@ def test_rows_of_the_state_are_told_about_and_not_guessed() -> None:
     rot(leader, Table.GROUPS, key, 5)
     with pytest.raises(DamagedRowError, match="empty its data directory") as caught:
         leader.digest()
+    away = sim.followers()[0].node_id
+    sim.crash(away)
+    sim.run_for(1.0)
     call = tell(leader, caught.value)
     sim.run_until(lambda: call.done is not None)
     assert isinstance(call.error, StorageError)
     assert events.DamageFound("groups", None, repairable=False) in leader.events
-    # Apply needs it: this node halts, the others go on.
+    # Applying needs the row, so this node halts although the majority needs the node.
     sim.publish(b"another", timeout=2.0)
     assert isinstance(leader.failure, DamagedRowError)
+    sim.start(away)
     sim.elect()
     assert sim.publish(b"a third").ok
     # Restarting does not help, an empty disk does.
@@ -297,6 +301,10 @@ def test_another_node_leads_when_a_leader_cannot_do_its_duties(nodes: int) -> No
     assert leader.engine is not None
     with pytest.raises(DamagedRowError) as caught, leader.store.read() as reader:
         reader.get(Table.MEMBERS, b"row")
+    away = sim.followers()[:1]
+    for node in away:
+        sim.crash(node.node_id)
+    sim.run_for(1.0)
     leader.engine.repair(caught.value)
     leader.touched = True
     sim.run_for(0.5)
@@ -308,6 +316,7 @@ def test_another_node_leads_when_a_leader_cannot_do_its_duties(nodes: int) -> No
         assert leader.up, "nobody else could lead"
     else:
         assert isinstance(leader.failure, DamagedRowError)
+        sim.start(away[0].node_id)
         assert sim.elect() is not leader
     assert sim.publish(b"another").ok
 

@@ -10,7 +10,6 @@ import pytest
 from holdfast.chaos.sim import SimCluster
 from holdfast.cluster import events
 from holdfast.cluster.scrub import KIB, Scrub
-from holdfast.errors import StorageError
 from holdfast.storage import journal, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.lmdb_store import LmdbStore
@@ -123,10 +122,9 @@ def test_a_table_that_cannot_be_read_does_not_end_the_pass(
         original(self, table, b"" if table is Table.REFS and key == journal.row_key(9) else key)
 
     monkeypatch.setattr(Scrub, "_pass", out_of_order)
-    with pytest.raises(StorageError, match="out of order"):
-        drive(scrub)
     drive(scrub)
-    assert [damage.key for damage in told] == [b"7"]
+    assert [(damage.table, damage.key) for damage in told] == [(Table.REFS, b""), (Table.OFFSETS, b"7")]
+    assert not told[0].is_repairable
 
 
 def test_what_the_scrub_finds_is_repaired() -> None:

@@ -1,0 +1,135 @@
+"""A broker with damage that no replica can repair exits, unless the majority needs it."""
+
+import pytest
+
+from holdfast.chaos.sim import SimCluster
+from holdfast.cluster import events
+from holdfast.cluster.engine import EngineSettings
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.scrub import Scrub
+from holdfast.storage import leaderships
+from holdfast.storage.damage import START_OVER
+from holdfast.storage.port import Table
+
+pytestmark = pytest.mark.slow
+
+
+def begin(nodes=3):
+    sim = SimCluster(nodes, seed=4, settings=EngineSettings(max_level=LATEST))
+    sim.elect()
+    sim.run_for(3.0)
+    assert sim.publish(b"value").ok
+    sim.settle()
+    return sim
+
+
+def find_damage(node, table=Table.MARKS):
+    """Give a node a damaged row that no other node has and no entry needs, and let its scrub find it."""
+    node.store.writer().put(table, b"\xff" * 16, b"value")
+    node.engine.core.commit_store()
+    assert node.store.damage(table, b"\xff" * 16, 1)
+    scrub = Scrub(node.store, node.engine.repair, rate=1)
+    while not scrub.counters.passes:
+        scrub.step(0.0)
+    node.cluster.run_for(3.0)
+
+
+@pytest.mark.parametrize("table", [Table.MARKS, Table.INDEX])
+@pytest.mark.parametrize("leads", [False, True])
+def test_it_exits_and_names_the_cure(leads, table):
+    sim = begin()
+    node = sim.leader() if leads else sim.followers()[0]
+    find_damage(node, table)
+    assert START_OVER in str(node.failure)
+    sim.elect()
+    assert sim.publish(b"later").ok
+
+
+def test_a_restart_does_not_forget_the_damage_but_an_empty_disk_does():
+    sim = begin()
+    node = sim.followers()[0]
+    find_damage(node)
+    node.failure = None
+    sim.start(node.node_id)
+    sim.run_for(1.0)
+    assert "of table marks is damaged" in str(node.failure)
+    sim.wipe(node.node_id)
+    sim.start(node.node_id)
+    sim.run_for(3.0)
+    assert node.up
+    sim.check_nothing_lost()
+
+
+@pytest.mark.parametrize("absence", ["crash", "pause", "wipe"])
+@pytest.mark.parametrize("leads", [False, True])
+def test_it_stays_until_the_others_are_a_majority(leads, absence, caplog):
+    sim = begin()
+    away, follower = sim.followers()
+    node = sim.leader() if leads else follower
+    getattr(sim, absence)(away.node_id)
+    sim.run_for(5.0)
+    find_damage(node)
+    assert sim.publish(b"meanwhile").ok
+    assert node.up
+    assert events.DamageFound("marks", None, repairable=False) in node.events
+    assert caplog.text.count("start every broker that is down") == 1
+    sim.resume(away.node_id)
+    sim.start(away.node_id)
+    assert sim.run_until(lambda: not node.up)
+    sim.elect()
+    assert sim.publish(b"later").ok
+    sim.settle()
+    sim.check_nothing_lost()
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_it_stays_while_the_others_do_not_reach_each_other(leads):
+    sim = begin()
+    leader, (first, second) = sim.leader(), sim.followers()
+    node, other = (leader, first) if leads else (first, leader)
+    sim.network.cut(other.node_id, second.node_id)
+    sim.network.cut(second.node_id, other.node_id)
+    sim.run_for(5.0)
+    find_damage(node)
+    assert node.up
+    sim.network.heal_all()
+    assert sim.run_until(lambda: not node.up)
+
+
+@pytest.mark.parametrize(("nodes", "damaged", "left"), [(1, 1, 1), (2, 1, 2), (3, 2, 2), (5, 3, 3)])
+def test_brokers_that_find_damage_in_turn_leave_a_majority(nodes, damaged, left):
+    sim = begin(nodes)
+    for node in list(sim.nodes.values())[:damaged]:
+        find_damage(node)
+    assert len(sim.running) == left
+    assert sim.publish(b"later").ok
+
+
+def test_an_intact_broker_follows_a_leader_that_has_lost_its_leaderships():
+    sim = begin()
+    behind = sim.leader()
+    sim.crash(behind.node_id)
+    node, (away,) = sim.elect(), sim.followers()
+    assert sim.publish(b"only on two brokers").ok
+    sim.settle()
+    sim.crash(away.node_id)
+    node.store.writer().delete(Table.CLUSTER, leaderships._KEY)
+    node.engine.core.commit_store()
+    sim.restart(node.node_id)
+    sim.start(behind.node_id)
+    find_damage(node)
+    sim.start(away.node_id)
+    assert sim.run_until(lambda: not node.up)
+    sim.elect()
+    sim.settle()
+    sim.check_nothing_lost()
+
+
+def test_a_follower_exits_although_only_the_leader_reaches_the_third_voter():
+    sim = begin()
+    node, other = sim.followers()
+    sim.network.cut(node.node_id, other.node_id)
+    sim.network.cut(other.node_id, node.node_id)
+    sim.run_for(2.0)
+    find_damage(node)
+    assert not node.up
