@@ -11,6 +11,7 @@ from holdfast.storage import journal, partitions
 from holdfast.storage.identity import open_store
 from holdfast.storage.port import Table
 from tests.support.delivery_kit import PATIENCE, Member, leader_of, records_of, three
+from tests.support.waiting import eventually
 
 
 def spoil(path: Path, node_id: str, offsets: list[int]) -> list[int]:
@@ -83,3 +84,19 @@ async def test_the_scrub_repairs_what_nobody_reads(tmp_path: Path) -> None:
                     except journal.DamagedRowError:
                         pass
                 await asyncio.sleep(0.05)
+
+
+@pytest.mark.slow
+async def test_scans_pass_a_repaired_index_row(tmp_path: Path) -> None:
+    await fill(tmp_path)
+    store = open_store(tmp_path / "n1", "holdfast", "n1", 1 << 30)
+    with store.read() as reader:
+        key, value = list(reader.scan(Table.INDEX))[5]
+    store.close()
+    file = store.path / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(key + value, key + bytes(len(value))))
+    async with three(tmp_path) as nodes:
+        await eventually(lambda: nodes[1].broker.engine.repairs.repaired)
+        await nodes[1].publish([b"20"])  # The answer follows the turn of the repair.
+        with nodes[1].broker.store.read() as reader:
+            assert dict(reader.scan(Table.INDEX))[key] == value
