@@ -252,3 +252,26 @@ async def test_a_paused_handler_loses_no_attempt_by_max_lease(test, client, monk
     process.hold(is_held=False)
     await test.advance(60)
     assert calls == [(offset, 1) for offset in range(8)]
+
+
+@pytest.mark.slow
+async def test_a_handler_that_is_paused_again_and_again_loses_no_attempt(test, monkeypatch):
+    process, calls = Process(), []
+    monkeypatch.setattr("holdfast.client.client.Process", lambda: process)
+    monkeypatch.setattr("holdfast.cluster.delivery.partition.flow.MOST_RELEASES", 5)
+    test.create_topic("payments", 1)
+
+    @test.subscriber("payments", group="g", concurrency=1, retry=Retry(attempts=3), dead_letter="dead")
+    async def pay(record: Record) -> None:
+        calls.append((record.offset, record.attempt))
+        await test.clock.sleep(10)
+
+    for number in range(4):
+        await test.publish("payments", b"%d" % number)
+    for _ in range(12):
+        await test.advance(0.1)
+        process.hold(is_held=True)
+        await test.advance(0.1)
+        process.hold(is_held=False)
+    await test.advance(60)
+    assert calls == [(offset, 1) for offset in range(4)]

@@ -211,6 +211,7 @@ class LiveGroup:
         session.paused, session.breaker_is_open = paused, paused and breaker
         if paused:
             session.holder.credits = 0
+            session.holder.pauses += 1
             session.holder.share.has_paused = True
         self.notifications.wake()
 

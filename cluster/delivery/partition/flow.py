@@ -22,7 +22,7 @@ from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2
 
-#: A record that one session releases this often counts as failed; otherwise it would circle for ever.
+#: A record that a session releases this often between two pauses has failed; else it would circle for ever.
 MOST_RELEASES = 100
 
 #: A run of offsets gets at most this many refusals. The last one covers the rest of the run.
@@ -413,10 +413,13 @@ class Flow(FlowRows):
         return sorted(marked)
 
     def _goes_round(self, it: Lease) -> bool:
-        """Count a release, and tell whether this session has released the record too often."""
-        by, times = self._releases.get(it.first, (it.holder, 0))
-        times = times + 1 if by is it.holder else 1
-        self._releases[it.first] = (it.holder, times)
+        """Count a release, and tell whether this session has released the record too often.
+
+        A member that pauses releases all its waiting records, so each pause begins the count again.
+        """
+        by, pauses, times = self._releases.get(it.first, (None, 0, 0))
+        times = times + 1 if by is it.holder and pauses == it.holder.pauses else 1
+        self._releases[it.first] = (it.holder, it.holder.pauses, times)
         return times >= MOST_RELEASES
 
     def _refuse(self, ranges: Iterator[Range], end: int, lease: int, holder: Holder) -> list[Refused]:

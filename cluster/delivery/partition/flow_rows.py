@@ -77,7 +77,7 @@ class FlowRows(ABC):
         #: Why delivery is paused, as last reported; see ``pause_changed``.
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
-        self._releases: dict[int, tuple[Holder, int]] = {}
+        self._releases: dict[int, tuple[Holder, int, int]] = {}
         #: The undecided transactions with leases here, and their offsets that members acked or nacked since.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()

@@ -76,6 +76,8 @@ class Holder:
     key_runs: bool = False
     #: The member would pause other handlers of its process to isolate a suspect.
     shares_process: bool = False
+    #: How often the member has paused delivery.
+    pauses: int = 0
     #: The member's stream has ended, or wants no more records.
     gone: bool = False
     #: If set, this holder is a transaction of that member, and only its outcome ends its leases.
