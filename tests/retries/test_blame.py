@@ -11,6 +11,7 @@ from holdfast.storage import flows
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2
 from tests.support.live_kit import GROUP, Client, World, definition
+from tests.support.work import LineCount
 
 PARTITION, KEY, NONE = bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
 JOINED = {}
@@ -198,6 +199,23 @@ def test_a_joined_member_holds_a_quarter_after_each_loss(ordering, kills, sizes)
     for _ in range(kills):
         group.lose(group.start())
     assert work(group, group.start()) == sizes
+
+
+@pytest.mark.slow
+def test_the_work_of_an_ack_does_not_grow_with_the_suspects():
+    def lines(records):
+        group = Group(records=records)
+        for _ in range(2):
+            group.lose(group.start(credits=records))
+        member = group.start(credits=records)
+        with LineCount() as counted:
+            for _ in range(32):
+                member.ack(next(iter(member.handed)))
+                member.pump()
+                assert 0.98 * records / 4 <= len(member.handed) <= records / 4
+        return counted.lines
+
+    assert lines(2_560) < 2 * lines(256)
 
 
 @pytest.mark.parametrize(("kills", "expected"), [(2, 0), (10, 1)])

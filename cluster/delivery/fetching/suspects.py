@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ from holdfast.cluster.delivery.partition.retrying import Retry
 
 #: The width of a suspect that is probably healthy.
 _UNLIMITED = 1 << 62
+#: A member's suspects are reviewed when one in this many may have ended, so that an ack costs constant time.
+_REVIEW_EVERY = 64
 
 
 class Suspect(NamedTuple):
@@ -31,6 +34,22 @@ class Suspect(NamedTuple):
     flow: Flow
 
 
+@dataclass(slots=True)
+class _Held:
+    """Lists a member's suspects of a limited width, with the times at which they were sent."""
+
+    #: How many of the member's leases had ended at the last review.
+    ended: int = 0
+    suspects: list[tuple[Suspect, int]] = field(default_factory=list)
+    least_width: int = _UNLIMITED
+    of_flow: Counter[PartitionKey] = field(default_factory=Counter)
+
+    def add(self, suspect: Suspect, sent_us: int) -> None:
+        self.suspects.append((suspect, sent_us))
+        self.least_width = min(self.least_width, suspect.width)
+        self.of_flow[suspect.key] += 1
+
+
 class Search:
     """Tracks the suspects that a group's members hold, and those that they have settled.
 
@@ -40,15 +59,14 @@ class Search:
 
     def __init__(self) -> None:
         self.aside: Holder | None = None
-        #: Each member's suspects of a limited width, with the times at which they were sent.
-        self._held: dict[Holder, list[tuple[Suspect, int]]] = {}
+        self._held: dict[Holder, _Held] = {}
         #: For each width, when the last suspect was sent that a member has then settled.
         self._passed: dict[int, int] = {}
 
     def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:
         """Note that a member is sent a suspect."""
         if suspect.width < _UNLIMITED:
-            self._held.setdefault(holder, []).append((suspect, stamp_us))
+            self._held.setdefault(holder, _Held()).add(suspect, stamp_us)
         if suspect.width <= 1:
             holder.alone, holder.is_isolated = True, not (suspect.width and holder.shares_process)
         if not suspect.width:
@@ -56,11 +74,19 @@ class Search:
 
     def review(self, holder: Holder) -> bool:
         """Forget the suspects that a member no longer holds, and tell whether it holds others."""
-        for it, sent_us in self._held.pop(holder, ()):
+        if (held := self._held.get(holder)) is None:
+            return False
+        kept, count = _Held(holder.share.sent - holder.in_flight), len(held.suspects)
+        # Leases that were lent to a transaction end later, without a change of the member's counts.
+        may_have_ended = max(kept.ended - held.ended, count - holder.in_flight, 0)
+        if may_have_ended < count // _REVIEW_EVERY and not holder.gone:
+            return True
+        del self._held[holder]
+        for it, sent_us in held.suspects:
             if it.offset in it.flow.window:
                 self._passed[it.width] = max(sent_us, self._passed.get(it.width, 0))
             elif it.flow.is_with(holder, it.offset) and not holder.gone:
-                self._held.setdefault(holder, []).append((it, sent_us))
+                self._held.setdefault(holder, kept).add(it, sent_us)
         return holder in self._held
 
     def next_of(self, flow: Flow, holder: Holder, stamp_us: int, least: int) -> Suspect | None:
@@ -76,9 +102,9 @@ class Search:
 
     def together(self, flows: Sequence[Flow], holder: Holder, stamp_us: int) -> Iterator[Suspect]:
         """Yield the suspects that a member may hold beside others; the caller leases each before the next."""
-        held = [it for it, _ in self._held.get(holder, ())]
-        count, most = len(held), min((it.width for it in held), default=_UNLIMITED)
-        of_flow, batch = Counter(it.key for it in held), holder.concurrency // holder.share.calls
+        held = self._held.get(holder) or _Held()
+        count, most = len(held.suspects), held.least_width
+        of_flow, batch = held.of_flow.copy(), holder.concurrency // holder.share.calls
         heap = [it for flow in flows if (it := self.next_of(flow, holder, stamp_us, 2))]
         heapify(heap)
         while heap and count < min(most, heap[0].width):
