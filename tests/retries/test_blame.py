@@ -252,6 +252,22 @@ def test_max_lease_ends_a_suspect_that_does_not_wait_for_its_process():
     assert len(group.world.letters("dead")) == 1
 
 
+@pytest.mark.parametrize(
+    ("silently", "cause"), [(False, "died or lost its connection"), (True, "was silent for 5000 ms")]
+)
+def test_a_dead_letter_says_that_its_record_ran_alone(silently, cause):
+    group = Group(records=1)
+    for _ in range(2):
+        group.lose(group.start(**WORKER), silently=silently)
+    announce(member := group.start(**WORKER), A)
+    group.lose(member, silently=silently)
+    (letter,) = group.world.letters("dead")
+    assert [error for _, error in letter.death.errors] == [
+        f"the worker {cause} while it held this record; it is being checked, and no attempt was charged",
+        f"the worker {cause} while this record ran alone",
+    ]
+
+
 def test_idle_members_share_the_suspects_that_run_alone():
     group = Group(records=3)
     for _ in range(2):

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+from dataclasses import replace
 
 import pytest
 
@@ -48,6 +49,21 @@ async def test_callers_that_come_once_get_their_suspects_and_a_retry_clears_one(
     assert (await bus.diagnose_group("g")).suspects == 7
     await bus.publish("t", b"new")
     assert [it.record.offset for it in await bus.receive("g", 100)] == [1, 2]
+
+
+@pytest.mark.slow
+async def test_a_diagnosis_names_suspects_before_the_rate_limit(test, bus):
+    await define(bus, ordering="none", ack_timeout=5, rate_limit=4)
+    await bus.publish_many("t", range(50))
+    for _ in range(2):
+        await bus.receive("g", 100)
+        await test.advance(10)
+    while await bus.receive("g", 100):
+        pass
+    found = await bus.diagnose_group("g")
+    assert found.bottleneck == "rate limit"
+    assert found.in_words() == f"{found.suspects_in_words()}, so fewer records run at once"
+    assert replace(found, failing_share=0.9).in_words().endswith("being checked after crashes of workers")
 
 
 @pytest.mark.quick

@@ -16,10 +16,10 @@ from holdfast.common.redeliveries import Cause
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
 from holdfast.storage.damage import DamagedRowError
 
-_LOST = "the member's stream ended while it may have worked on this"
-_EXPIRED = "the member said nothing for {} ms while it may have worked on this"
+_LOST = "the worker died or lost its connection"
+_EXPIRED = "the worker was silent for {} ms"
 _JOIN_AGAIN = "join again, and name the records that you are processing"
-_TOO_LONG = "the member had this for more than {} ms"
+_TOO_LONG = "the worker held this record for more than {} ms"
 
 
 class Admission:

@@ -50,13 +50,19 @@ class Blame(NamedTuple):
 NOBODY = Blame({})
 
 
-def for_loss(state: GroupState, session: Session, error: str, *, silent_at: float | None = None) -> Blame:
-    """Return the blame for a member's death, or for its silence, which ends no lease that is extended."""
+def for_loss(state: GroupState, session: Session, event: str, *, silent_at: float | None = None) -> Blame:
+    """Return the blame for a member's death, or for its silence, which ends no lease that is extended.
+
+    Args:
+        event: what happened to the member; the errors of the records begin with these words.
+    """
     holder = session.holder
     if not holder.in_flight:
         return NOBODY
     needs_proof = state.context.level() >= BLAME.level
-    if not needs_proof or ran_alone(state, session):
+    is_proven = needs_proof and ran_alone(state, session)
+    error = f"{event} while {'this record ran alone' if is_proven else 'it held this record'}"
+    if is_proven or not needs_proof:
         # Only silence shows that a caller of Receive died. With the cause LOST, a suspect stays one.
         is_lost = silent_at is None or session.hello.by_calls or (needs_proof and holder.alone)
         return Blame(_begun(state, session), LOST if is_lost else EXPIRED, error)

@@ -93,20 +93,21 @@ class GroupDiagnosis:
             definition: the group's, by which tenants are told from keys.
         """
         has_failed = self.bottleneck == "resting" and (self.error or self.open_breakers)
+        suspects = f"; {self.suspects_in_words()}" if self.suspects else ""
         if self.failing_share or self.bottleneck == "failing" or has_failed:
-            return _failures(self)
+            return _failures(self) + suspects
         cause = _cause(self, definition)
-        if self.suspects and self.bottleneck in ("none", "record", "delivery"):
+        # A rate is used up for a moment after each delivery, even while suspects keep the group far below it.
+        if suspects and self.bottleneck in ("none", "record", "delivery", "rate limit"):
             return f"{self.suspects_in_words()}, so fewer records run at once"
         if self.bottleneck in ("none", "no members"):
-            return f"{cause}; {self.suspects_in_words()}" if self.suspects else cause
+            return cause + suspects
         if self.bottleneck == "workers":
             cause = f"more workers would help: {cause}"
         elif self.bottleneck != "unknown":
             cause = f"more workers would not help: {cause}"
         # While suspects are being checked, the present pace says nothing about the time that is left.
-        pace = f"; {self.suspects_in_words()}" if self.suspects else _pace(self)
-        return cause + (_pauses(self) if self.open_breakers else "") + pace
+        return cause + (_pauses(self) if self.open_breakers else "") + (suspects or _pace(self))
 
     def suspects_in_words(self) -> str:
         """Say how many records are being checked after crashes."""
