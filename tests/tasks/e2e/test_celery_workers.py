@@ -78,6 +78,31 @@ def test_a_killed_worker_fails_no_task_and_a_worker_stops_in_an_outage(tmp_path)
                 assert process.wait(60) == 0
 
 
+@pytest.mark.release
+def test_after_two_kills_a_worker_runs_a_quarter_of_the_lost_tasks_at_once(tmp_path):
+    def starts():
+        return sum(len(path.read_text()) for path in tmp_path.glob("started-*"))
+
+    with LocalCluster(tmp_path / "brokers", size=1) as cluster:
+        (address,) = cluster.endpoints
+        options = {"TASK_FOLDER": str(tmp_path), "TASK_ATTEMPTS": "1"}
+        command = address, "celery", "-A", "celery_app", "worker", "-c8", "--prefetch-multiplier=1"
+        with make_app(address, tmp_path, attempts=1) as app, holdfast.connect_sync(address) as bus:
+            for number in range(8):
+                app.tasks["note"].delay(number, "gate")
+            for expected in (8, 16):
+                with running(*command, "--without-mingle", **options):
+                    eventually_sync(lambda expected=expected: starts() == expected)
+            with running(*command, "--without-mingle", **options):
+                eventually_sync(lambda: starts() >= 18)
+                found = bus.diagnose_group("celery.celery")
+                assert (found.suspects, found.waiting) == (8, 6)
+                (tmp_path / "gate").touch()
+                eventually_sync(lambda: not waiting(bus, "celery.celery"))
+            assert starts() == 24
+            assert not list(bus.dead_letters("celery.dead"))
+
+
 def test_no_task_is_lost_when_a_worker_and_the_leader_are_killed(tmp_path):
     def count(kind):
         return len(list(tmp_path.glob(f"{kind}-*")))
