@@ -36,6 +36,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
             within this, taken together.
         late_s: a `Leader` event may come this much later than the leader.
         blames_on_proof: the cluster had feature level 7 from its start.
+        narrows: the cluster had feature level 8 from its start.
         stores_leases: the leases of ``Receive`` were in the log from its start.
     """
 
@@ -47,6 +48,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
     late_s: float = 0.0
     blames_on_proof: bool = False
     stores_leases: bool = False
+    narrows: bool = False
 
 
 class GroupDefined(msgspec.Struct, tag=True, gc=False):
@@ -156,7 +158,7 @@ class Joined(msgspec.Struct, tag=True, gc=False):
 
 
 class Unanswered(msgspec.Struct, tag=True, gc=False):
-    """A stream that claimed records ended before its welcome; a leader may have granted the claims.
+    """A stream ended before its welcome; a leader may have granted its claims, or sent it records.
 
     Attributes:
         started: when the client began it.
@@ -207,6 +209,7 @@ class Handed(msgspec.Struct, tag=True, gc=False):
         fence: that of the partition's assignment; 0 in groups without owners.
         asked: when the client began the call that it came with; None: it came over a stream.
         term: of the leader that gave it, where known.
+        instead_of: if the process paused for this suspect, the records that the handler usually runs at once.
     """
 
     client: str
@@ -224,6 +227,7 @@ class Handed(msgspec.Struct, tag=True, gc=False):
     fence: int = 0
     asked: float | None = None
     term: int = 0
+    instead_of: int = 0
 
     @property
     def came(self) -> float:

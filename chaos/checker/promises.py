@@ -24,6 +24,7 @@ DELIVERY: dict[str, str] = {
     "attempts-over": "No record is tried more often than allowed, nor charged for what others did.",
     "blame-unproven": "A death or a silence costs an attempt only of a record that its member held alone.",
     "killer-unstopped": "A record that kills its members costs its attempts and the crashes of one search.",
+    "alone-too-early": "A process pauses for a suspect only after all the losses of a search.",
     "dead-and-alive": "A record is in its group or a dead letter, never both, never neither.",
     "fenced-effect": "A transaction takes effect completely or not at all, as its response said.",
     "consumed-twice": "No record of a group is used up by two transactions, or by one and an ack.",

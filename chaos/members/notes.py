@@ -101,8 +101,8 @@ class MemberNotes:
 
     # -- what the program does ---------------------------------------------------------------
 
-    def handed(self, record: Record, session: str, received: float, fence: int) -> None:
-        """A handler begins with a record."""
+    def handed(self, record: Record, session: str, received: float, fence: int, instead_of: int = 0) -> None:
+        """Note that a handler begins with a record; the arguments are those of ``Handed``."""
         self._history.add(
             Handed(
                 client=self._client,
@@ -117,6 +117,7 @@ class MemberNotes:
                 attempt=record.attempt,
                 received=received,
                 fence=fence,
+                instead_of=instead_of,
             )
         )
 
@@ -163,8 +164,9 @@ class MemberNotes:
 
     def _note_unanswered(self) -> None:
         held, self._held = self._held, []
-        if held:
+        if held or self._joining:
             self._history.add(Unanswered(self._client, self._member.group, self._began, self._clock(), held))
+        self._joining = False
 
     def _claims(self) -> list[Spot]:
         held = self._core.records.claims()

@@ -24,8 +24,14 @@ def _search_never_narrows() -> AbstractContextManager[None]:
     return replaced(blame, "FACTOR", 1)
 
 
+def _alone_at_once() -> AbstractContextManager[None]:
+    """Skip the steps of the search, so that each record that was lost twice runs alone."""
+    return replaced(blame, "FACTOR", 1 << 30)
+
+
 PLANTED = (
     Planted("blame_by_guess", "a crash costs records an attempt that did not run alone", _blame_by_guess),
     Planted("killer_never_alone", "a record kills members for ever without an attempt", _killer_never_alone),
     Planted("search_never_narrows", "suspects keep running together after each crash", _search_never_narrows),
+    Planted("alone_at_once", "two crashes make every lost record run alone", _alone_at_once),
 )

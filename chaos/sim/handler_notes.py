@@ -80,6 +80,7 @@ class HandlerNotes:
         self._asked: dict[Partition, tuple[float, float]] = {}
         self.member: MemberNotes | None = None
         self._group = ""
+        self._at_once = 1
         self._membership: Membership | None = None
         #: The number of the last delivery of each key.
         self._deliveries: dict[tuple[str, int, bytes], int] = {}
@@ -129,7 +130,7 @@ class HandlerNotes:
 
     def watch_runner(self, runner: Runner) -> None:
         """What it begins is in a handler's hands."""
-        begin = runner._begin
+        begin, self._at_once = runner._begin, runner._core._options.at_once
 
         def beginning(call: Call) -> None:
             for job in call.batch:
@@ -249,7 +250,8 @@ class HandlerNotes:
             _ = self._membership.link.core.records  # This notes the pending ack of the record before it.
             held.received = self._clock()
         held.begun = True
-        self.member.handed(record, held.session, held.received, held.fence)
+        instead_of = self._at_once if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else 0
+        self.member.handed(record, held.session, held.received, held.fence, instead_of)
 
     def _take_away(self, spot: Spot) -> None:
         held = self._held.pop(spot, None)

@@ -53,7 +53,7 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.scrub import Scrub
 from holdfast.cluster.state.machine import StateMachine
-from holdfast.common.feature_levels import BLAME, STORED_LEASES
+from holdfast.common.feature_levels import BLAME, NARROWING, STORED_LEASES
 from holdfast.errors import HoldfastError, RemovedError
 
 #: Clusters come together, and clients to an end, within so many virtual seconds of calm.
@@ -443,6 +443,7 @@ class Run:
             skew_s=self._skew_s or 1e6,
             late_s=0.01,
             blames_on_proof=self.plan.level >= BLAME.level,
+            narrows=self.plan.level >= NARROWING.level,
             stores_leases=self.plan.level >= STORED_LEASES.level,
         )
 

@@ -1,6 +1,6 @@
 """Judges which records pay for the death or the silence of a member.
 
-Both promises need feature level 7, so they are judged only in a run that had that level from its start.
+These promises need feature level 7, so they are judged only in a run that had that level from its start.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import NamedTuple
 from holdfast.chaos.checker.delivery.order import let_go
 from holdfast.chaos.checker.delivery.retries import RELEASES
 from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
-from holdfast.chaos.checker.delivery_events import Conditions, Handed
+from holdfast.chaos.checker.delivery_events import Conditions, Handed, Unanswered
 from holdfast.chaos.checker.handler_events import Killed
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
@@ -41,6 +41,7 @@ def check(view: View, group: Group, conditions: Conditions | None, findings: Fin
     kills = [kill for kill in view.of(Killed) if kill.group == group.name]
     if group.attempts and not any(flow.sought for flow in group.flows):
         _judge_crashes(group, kills, findings)
+    _judge_pauses(view, group, conditions, findings)
     for flow in group.flows:
         if not flow.sought:
             for story in flow.stories.values():
@@ -101,12 +102,37 @@ def _judge_charges(flow: Flow, story: Timeline, losses: list[_Loss], findings: F
             )
 
 
-def _most_crashes(attempts: int, at_once: int) -> int:
-    """Return how many crashes a killing record may cost in a process that has one handler."""
-    crashes = attempts + 2
+def _search_losses(at_once: int) -> int:
+    """Return after how many losses a record runs alone in a process that has one handler."""
+    losses = 2
     while (at_once := math.ceil(at_once / _NARROWING)) > 1:
-        crashes += 1
-    return crashes
+        losses += 1
+    return losses
+
+
+def _judge_pauses(view: View, group: Group, conditions: Conditions, findings: Findings) -> None:
+    """Judge *alone-too-early*: a process pauses for a record only after the losses of a whole search.
+
+    The history does not show prefetched records, so each loss in the group counts for every record. It also
+    does not show how many losses a silence was, so the check ends at the first one that a session survives.
+    """
+    until = math.inf
+    sessions = group.sessions.by_name.values()
+    # The first streams are refused, because the group does not exist yet.
+    opened = min((session.at for session in sessions), default=math.inf)
+    losses = [each.started for each in view.of(Unanswered) if each.group == group.name and each.at > opened]
+    for session in sessions:
+        until = min([until, *(at for at, end in session.silences if end <= session.lost)])
+        if session.silences or not (session.orderly and session.lost == session.over):
+            losses.append(min([session.lost, *(at for at, _ in session.silences)]))
+    for flow in group.flows:
+        for handed in flow.handed:
+            if not handed.instead_of or handed.attempt > 1 or handed.came >= until:
+                continue
+            needed = _search_losses(handed.instead_of if conditions.narrows else 1)
+            if (lost := sum(at <= handed.came for at in losses)) < needed:
+                text = f"offset {handed.offset} ran alone after {lost} losses; the search takes {needed}"
+                findings.add("alone-too-early", f"{flow.where}: {text}", handed.at)
 
 
 def _judge_crashes(group: Group, kills: list[Killed], findings: Findings) -> None:
@@ -129,7 +155,7 @@ def _judge_crashes(group: Group, kills: list[Killed], findings: Findings) -> Non
         ends = [] if session.orderly or name in fatal else [session.lost]
         losses += [(at, None, 0.0) for at in (*ends, *(at for at, _ in session.silences))]
     losses.sort(key=lambda loss: loss[0])
-    most = _most_crashes(group.attempts, max((kill.at_once for kill in kills), default=1))
+    most = group.attempts + _search_losses(max((kill.at_once for kill in kills), default=1))
     for (spot, _), row in groupby(losses, lambda loss: (loss[1] and loss[1].spot, loss[2])):
         times = [at for at, _, _ in row]
         allowed = most if times[0] == losses[0][0] else 2 * most - group.attempts

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest
+from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest, Unanswered
 from holdfast.chaos.checker.handler_events import Killed
 from holdfast.chaos.checker.history import Event, Outcome
 
@@ -50,6 +50,14 @@ def crashes(count: int, at_once: int = 1) -> list[Event]:
     return events
 
 
+def alone_after(losses: int, *, narrows: bool = True) -> list[Event]:
+    """So many members die, and then a handler with 16 calls pauses its process for a record."""
+    events: list[Event] = [group("none"), *log("a"), Conditions(100.0, blames_on_proof=True, narrows=narrows)]
+    for at, name in enumerate("abc"[:losses], 1):
+        events += [joined(f"{name}1", 3 * at), over(f"{name}1", 3 * at + 1)]
+    return [*events, joined("d1", 15), handed(0, 16, "d1", instead_of=16)]
+
+
 BROKEN: dict[str, Broken] = {
     "a key ends on an old record": (
         "order-ends-old",
@@ -68,6 +76,8 @@ BROKEN: dict[str, Broken] = {
     ),
     "a record goes on killing": ("killer-unstopped", "has killed 4 members", crashes(4)),
     "a search takes too long": ("killer-unstopped", "4 are allowed", crashes(5, at_once=16)),
+    "a search skips a step": ("alone-too-early", "after 2 losses; the search takes 3", alone_after(2)),
+    "one loss makes a suspect": ("alone-too-early", "takes 2", alone_after(1, narrows=False)),
 }
 
 ALLOWED: dict[str, list[Event]] = {
@@ -80,6 +90,9 @@ ALLOWED: dict[str, list[Event]] = {
     "a neighbour loses an attempt before level 7": [*crash(0, 1), handed(1, 5, "b1", attempt=2)],
     "a record kills two members more than it has attempts": crashes(3),
     "a search among 17 records takes two crashes more": crashes(5, at_once=17),
+    "a record runs alone at the end of a search": alone_after(3),
+    "a record runs alone after two losses before level 8": alone_after(2, narrows=False),
+    "a member was lost before its welcome": [*alone_after(2), Unanswered("c", "g", 9, 10, [])],
 }
 
 

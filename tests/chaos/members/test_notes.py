@@ -98,7 +98,7 @@ async def test_claims_that_are_unanswered_or_refused_are_noted() -> None:
     member.hear(welcome={"kept": [bus_pb2.Holding(topic=spots[0][0], partition=0, base=5, runs=[0, 1])]})
     notes.on_event(Welcomed("worker", ""))
     notes.over(known=True)
-    assert [event.held for event in history.events if isinstance(event, Unanswered)] == [spots]
+    assert [event.held for event in history.events if isinstance(event, Unanswered)] == [[], spots]
     assert [event.refused for event in history.events if isinstance(event, Joined)] == [spots[:1]]
 
 

@@ -63,6 +63,7 @@ WANTED: dict[str, set[str]] = {
         "blame_by_guess",
         "killer_never_alone",
         "search_never_narrows",
+        "alone_at_once",
     },
     "compaction": {
         "keys_collide",
