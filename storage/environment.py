@@ -29,6 +29,7 @@ _MAX_READERS = 512
 #: LMDB raises these errors for a damaged file.
 DAMAGE = (
     lmdb.CorruptedError,
+    lmdb.CursorFullError,
     lmdb.IncompatibleError,
     lmdb.InvalidError,
     lmdb.PageFullError,

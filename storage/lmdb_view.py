@@ -10,7 +10,7 @@ import lmdb
 from holdfast.errors import ClosedError, StorageError
 from holdfast.storage.damage import START_OVER, damaged_row, damaged_table
 from holdfast.storage.environment import Database
-from holdfast.storage.port import Reader, Table
+from holdfast.storage.port import MAX_KEY_BYTES, Reader, Table
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
 
 #: Only this table's rows lack a trailing checksum (seal). They are read in slices, and have their own CRC.
@@ -103,7 +103,7 @@ class View(Reader):
                 content = stored[_CONTENT]
                 if seal(key + content, seed) != stored[_SEAL]:
                     # If a search does not find this row, its key is damaged and out of order.
-                    is_found = key and self.raw(table, key) == stored
+                    is_found = 0 < len(key) <= MAX_KEY_BYTES and self.raw(table, key) == stored
                     raise damaged_row(table, key) if is_found else damaged_table(table)
                 yield key, content
         except lmdb.Error as error:

@@ -201,6 +201,10 @@ class Repair:
             well = (damage.table, damage.key) not in self._wanted and self._reads(damage.table, damage.key)
             # If the row is readable now, the reporter saw a snapshot from before its repair.
             wanted = None if well else self._add(damage)
+            if well and token is None:
+                # A search can also miss a key that is out of order. After a commit, the scrub sees which.
+                core.commit_store()
+                core.store.commit()
             if needed and not well and not damage.is_repairable and core.leading and core.followers:
                 raise damage
             if token is None:
