@@ -268,6 +268,21 @@ def test_a_dead_letter_says_that_its_record_ran_alone(silently, cause):
     ]
 
 
+@pytest.mark.parametrize(("kills", "letters"), [(0, 1), (3, 0)], ids=["a call", "a waiting suspect"])
+def test_max_lease_ends_a_lease_that_was_claimed_from_an_earlier_leader(kills, letters):
+    group = Group(records=1, max_lease_ms=3_000)
+    for _ in range(kills):
+        group.lose(group.start(**SHARING_WORKER))
+    member = group.start(**SHARING_WORKER)
+    group.world.lead()
+    member.connect(holding=[A])
+    group.world.advance(2.5)
+    assert member.session.holder.in_flight == 1
+    group.world.advance(2)
+    assert len(group.world.letters("dead")) == letters
+    assert member.session.holder.lease == 1 - letters
+
+
 def test_idle_members_share_the_suspects_that_run_alone():
     group = Group(records=3)
     for _ in range(2):

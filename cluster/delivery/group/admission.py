@@ -124,6 +124,9 @@ class Admission:
             state.context.damaged(damage)
             session.end(UnavailableError(f"a batch is being repaired; {_JOIN_AGAIN}"))
             return
+        if kept and state.definition.max_lease_ms:
+            # Claimed records have lease 0, and the member may never get a later lease that would end them.
+            session.holder.ages.note(0, now, state.definition.max_lease_ms / 1_000)
         earlier, session.earlier = session.earlier, None
         if earlier is not None:
             if lease_recovery.died(session, earlier):
@@ -259,7 +262,7 @@ class Admission:
         if longest:
             for session in list(state.members.sessions.values()):
                 through = session.holder.ages.over(now, longest / 1_000)
-                if through:
+                if through is not None:
                     blamed = blame.for_overrun(state, session, _TOO_LONG.format(longest))
                     self.take_back(session, now, Cause.MAX_LEASE, blamed, through=through)
 

@@ -82,7 +82,10 @@ def for_loss(state: GroupState, session: Session, event: str, *, silent_at: floa
 
 def for_overrun(state: GroupState, session: Session, error: str) -> Blame:
     """Return the blame for records that a member has held for ``max_lease``."""
-    waits_to_run_alone = session.holder.alone and session.holder.is_isolated and not ran_alone(state, session)
+    holder = session.holder
+    # A leader does not know whether a suspect that was claimed from its predecessor waits for its process.
+    may_wait = holder.alone and (holder.is_isolated or not holder.lease)
+    waits_to_run_alone = may_wait and not ran_alone(state, session)
     return NOBODY if waits_to_run_alone else Blame(_begun(state, session), EXPIRED, error)
 
 

@@ -44,9 +44,9 @@ class Ages:
         else:
             self._marks.append((lease, now, now))
 
-    def over(self, now: float, longest: float) -> int:
-        """Return the newest lease that has reached ``longest`` seconds since the last call; 0 if none has."""
-        last = 0
+    def over(self, now: float, longest: float) -> int | None:
+        """Return the newest lease that has reached ``longest`` seconds since the last call, or None."""
+        last = None
         while self._marks and self._marks[0][2] + longest <= now:
             last = self._marks.popleft()[0]
         return last

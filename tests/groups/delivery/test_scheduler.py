@@ -596,7 +596,7 @@ def test_only_the_oldest_leases_go_when_their_time_is_over() -> None:
     assert w.offsets(a) == [0]
     w.now, a.credits = 0.9, 1
     assert w.offsets(a) == [1]
-    assert a.ages.over(0.99, 1.0) == 0
+    assert a.ages.over(0.99, 1.0) is None
     through = a.ages.over(1.0, 1.0)
     assert through == 1
     w.flow.drop_member(a, through=through)

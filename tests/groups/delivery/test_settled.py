@@ -216,12 +216,12 @@ def test_ages_say_what_has_lasted_too_long_with_few_marks() -> None:
     for lease in range(1, 10_001):
         ages.note(lease, lease * 0.01, longest)
     assert len(ages._marks) <= 102
-    assert ages.over(50.0, longest) == 0
+    assert ages.over(50.0, longest) is None
     assert ages.next_over(longest) is not None
     last = 0
     for tick in range(640, 1_700):
         now = tick / 10
-        last = max(last, ages.over(now, longest))
+        last = max(last, ages.over(now, longest) or 0)
         # Never early, and late by a 64th of the time at most, which is a second here.
         assert last * 0.01 + longest <= now + 1e-6
         assert last >= min(10_000, int((now - longest - 1.0) * 100) - 1)
