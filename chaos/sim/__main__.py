@@ -79,7 +79,7 @@ def main(arguments: list[str] | None = None) -> int:
             if options.timeline:
                 print(outcome.timeline)
         now = time.monotonic()
-        if now - told >= _PROGRESS_S:
+        if now - told >= _PROGRESS_S and done < total:
             told = now
             pace = virtual / (now - began)
             print(
