@@ -7,6 +7,7 @@ loop. It would ignore SIGTERM, and the worker would stop in its place.
 from __future__ import annotations
 
 import signal
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -33,13 +34,13 @@ class ChildSignals:
 
     def before(self) -> None:
         """Block all signals, because a child may get one before it has reset its handlers."""
-        if self._workers:
+        if sys.platform != "win32" and self._workers:
             mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
             self._masks[threading.get_ident()] = mask
 
     def after_in_parent(self) -> None:
         """Unblock the signals."""
-        if (mask := self._masks.pop(threading.get_ident(), None)) is not None:
+        if sys.platform != "win32" and (mask := self._masks.pop(threading.get_ident(), None)) is not None:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     def after_in_child(self) -> None:

@@ -36,6 +36,15 @@ _FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
 _CLOSING_SECONDS = 60.0
 #: A command ends with this status if it cannot load the program.
 _USAGE = 2
+_PASSED_ON: tuple[signal.Signals, ...] = ()
+# The command refuses --workers on Windows, but it imports this module there too.
+if sys.platform != "win32":
+    _PASSED_ON = (signal.SIGUSR1, signal.SIGUSR2)
+
+
+def _kill_group(leader: int) -> None:
+    if sys.platform != "win32":
+        os.killpg(leader, signal.SIGKILL)
 
 
 def answer_supervisor(channel: int, status: Callable[[], WorkerStatus], stop: Callable[[], object]) -> None:
@@ -48,7 +57,7 @@ def answer_supervisor(channel: int, status: Callable[[], WorkerStatus], stop: Ca
                     stop()
                 now = status()
                 stream.sendall(f"{now.state.name} {now.reason:.500}".encode(errors="replace"))
-        os.killpg(0, signal.SIGKILL)
+        _kill_group(0)
 
     threading.Thread(target=answer, name="holdfast-supervised", daemon=True).start()
 
@@ -99,7 +108,7 @@ class _Process:
         """Kill whatever is left of the process and its children."""
         if self._channel.fileno() >= 0:
             with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group of zombies.
-                os.killpg(self.popen.pid, signal.SIGKILL)
+                _kill_group(self.popen.pid)
             self.popen.wait()
             self._channel.close()
             os.close(self._lifeline)
@@ -126,7 +135,7 @@ class Supervisor:
         with ExitStack() as undo:
             for number in (signal.SIGINT, signal.SIGTERM):
                 undo.callback(signal.signal, number, signal.signal(number, self._stop))
-            for number in (signal.SIGUSR1, signal.SIGUSR2):
+            for number in _PASSED_ON:
                 undo.callback(signal.signal, number, signal.signal(number, self._pass_on))
             undo.callback(self._close_all)
             self._processes.extend(_Process() for _ in range(self._count))
