@@ -30,7 +30,7 @@ def front():
     assert made.loops.errors == []
 
 
-def call(front, work, **options):
+def call(front, work, *, run_for=0, **options):
     process = front.process(f"client{len(front.programs)}")
 
     async def main():
@@ -38,6 +38,8 @@ def call(front, work, **options):
             return await work(bus)
 
     task = process.loop.create_task(main())
+    if run_for:
+        front.cluster.run_for(run_for)
     assert front.cluster.run_until(task.done, 120)
     return task.result()
 
@@ -155,7 +157,8 @@ def test_the_status_names_the_promotion_when_only_standbys_answer(front):
         await asyncio.sleep(5)
         return await bus.cluster_health(timeout=1)
 
-    assert "recover DIR --promote" in call(front, work).problem
+    # ``run_until`` plans each broker's next turn anew at every step, so an idle standby would never get one.
+    assert "recover DIR --promote" in call(front, work, run_for=5).problem
 
 
 def test_a_standby_that_cannot_read_the_archive_is_refused(front):
