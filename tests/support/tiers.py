@@ -15,7 +15,7 @@ from statistics import mean
 
 import pytest
 
-SLOW_SECONDS = 0.1
+SLOW_SECONDS = 0.05
 RECORD = Path("tests/durations.txt")
 #: Tests in these folders start real servers, which lose races if they have to wait for a core.
 REAL_TIME_FOLDERS = {"e2e", "docs", "deploy", "house"}
