@@ -8,6 +8,7 @@ the last reader closes the environment.
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 import threading
@@ -102,7 +103,9 @@ class Environment:
             return
         # A sound file can be short too, because LMDB never writes pages that one transaction takes and frees.
         command = [sys.executable, "-c", _READ_ALL, str(self.path), *(table.value for table in Table)]
-        if subprocess.run(command, capture_output=True, check=False).returncode < 0:
+        status = subprocess.run(command, capture_output=True, check=False).returncode
+        # Other signals come from outside, as when a service is stopped, and say nothing about the file.
+        if -status in (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT):
             self.env.close()
             raise StorageError(f"{file} is truncated; {START_OVER}")
 

@@ -3,12 +3,13 @@
 import errno
 import os
 import shutil
+import signal
 
 import lmdb
 import pytest
 
 from holdfast.errors import StorageError
-from holdfast.storage import write_ahead
+from holdfast.storage import environment, write_ahead
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.port import Table
 from holdfast.storage.write_ahead import AHEAD_FILE
@@ -132,7 +133,10 @@ def test_a_truncated_main_file_is_refused(folder, missing):
 
 
 @pytest.mark.slow
-def test_a_sound_main_file_that_lacks_only_free_pages_opens(folder):
+@pytest.mark.parametrize("interruption", [None, signal.SIGTERM, signal.SIGKILL])
+def test_a_sound_main_file_that_lacks_only_free_pages_opens(folder, monkeypatch, interruption):
+    if interruption:
+        monkeypatch.setattr(environment, "_READ_ALL", f"import os; os.kill(os.getpid(), {interruption:d})")
     store = opened(folder)
     for _ in range(5):
         store.writer().put(Table.MARKS, b"a", b"value")
