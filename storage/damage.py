@@ -9,8 +9,9 @@ from holdfast.storage.port import Table
 
 #: The advice for operators when a replica's stored data can no longer be trusted.
 START_OVER = (
-    "stop this broker, empty its data directory and start it again: it catches up from the others; then "
-    "check its disk. If no other broker has the data, keep the directory and restore a backup"
+    "stop this broker, empty its data directory and start it again, with --join unless it has the setting "
+    "`members`: it catches up from the others; then check its disk. If no other broker has the data, keep "
+    "the directory and restore a backup"
 )
 
 #: Tables whose rows can be taken from another replica; ``cluster/raft/repair.py`` says when.
