@@ -36,6 +36,8 @@ _FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
 _CLOSING_SECONDS = 60.0
 #: A command ends with this status if it cannot load the program.
 _USAGE = 2
+#: A process ends with one of these codes at a signal to stop that it does not catch.
+_INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT, -signal.SIGTERM)
 _PASSED_ON: tuple[signal.Signals, ...] = ()
 # The command refuses --workers on Windows, but it imports this module there too.
 if sys.platform != "win32":
@@ -121,6 +123,7 @@ class Supervisor:
         self._count, self._grace = count, grace
         self._processes: list[_Process] = []
         self._kill_at = math.inf
+        self._has_cancelled = False
 
     def status(self) -> WorkerStatus:
         """Return the status of the process that is furthest from working. Any thread may ask."""
@@ -184,7 +187,9 @@ class Supervisor:
                     process.close()
                 if (code := process.popen.poll()) is not None:
                     running.remove(process)
-                    if code and (process.answered < math.inf or code == _USAGE):
+                    # A worker that was already exiting no longer catches the second signal.
+                    was_interrupted = self._has_cancelled and code in _INTERRUPTED
+                    if code and not was_interrupted and (process.answered < math.inf or code == _USAGE):
                         logger.error("process %d %s", process.popen.pid, _describe_end(code))
                         failure = failure or max(code, 1)
             time.sleep(_POLL_SECONDS)
@@ -194,6 +199,7 @@ class Supervisor:
         if self._kill_at == math.inf:
             self._kill_at = time.monotonic() + self._grace + _CLOSING_SECONDS
         elif number:
+            self._has_cancelled = True
             # A worker cancels its calls at its second signal, and two equal signals may arrive as one.
             self._pass_on(signal.SIGTERM)
             self._pass_on(signal.SIGINT)
