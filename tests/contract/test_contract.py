@@ -166,7 +166,9 @@ def test_a_record_that_kills_workers_is_the_only_dead_letter(world):
     world.start()
     world.drain()
     assert [letter.value for letter in world.dead_letters()] == [b"b1"]
-    assert world.values().count("b1") <= 2 + 2
+    # A caller may work on all 18 records of its partition at once, which takes two more rounds of narrowing.
+    holds_all = world.ordering == "partition" and world.way in ("join", "receive", "http")
+    assert world.values().count("b1") <= 2 + 2 + (2 if holds_all else 0)
     assert {attempt for value, attempt in world.attempts() if value != "b1"} == {1}
     assert_each_key_ends_in_order(world)
 

@@ -63,7 +63,7 @@ def start(tmp_path):
 
 def wait_for_stack(home, heading):
     eventually_sync(
-        lambda: re.search(f"{heading}.*\n(    File .*\n)*.* in planted_fault", (home / "log").read_text())
+        lambda: re.search(f"{heading}.*\n( +File .*\n)*.* in planted_fault", (home / "log").read_text())
     )
 
 

@@ -22,6 +22,7 @@ def violations_with_damaged_follower(monkeypatch, *, one_hangs):
         node = next(node for node in run.cluster.members if node is not run.cluster.leader())
         assert node.store.damage(Table.CLUSTER, b"configuration", 1)
         run.nemesis.rotten = node.node_id
+        run.nemesis.excused.add(node.node_id)  # The broker exits when it finds the damage.
         calm()
 
     async def prepare_late(self, bus):
