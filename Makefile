@@ -76,7 +76,7 @@ test-slow-real: $(READY) ### the slow tests with real servers
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(WORKERS) $(SECURE_SAMPLE))
 
 test-slow-virtual: $(READY) ### the other slow tests, and the quick properties again with new examples
-	nice -n 7 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
+	nice -n 3 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
 release-check: $(READY) ### the long tests of tools, packaging, other languages and Compose, which CI only samples
 	$(PYTEST) -m "release" $(PYTEST_ARGS)

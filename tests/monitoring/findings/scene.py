@@ -3,7 +3,7 @@
 import asyncio
 import shlex
 import time
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -12,6 +12,7 @@ import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
 from holdfast.client.model.clock import Clock
+from holdfast.errors import UnavailableError
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
@@ -135,12 +136,17 @@ class Scene(AsyncExitStack):
         """Return the findings by kind, once ``until`` accepts them. Time passes faster with one broker."""
         deadline = time.monotonic() + _PATIENCE
         while time.monotonic() < deadline:
-            found = (await check_up(self.bus, limit=50, whole=True, timeout=5)).findings
+            # After a broker's restart, the client's channel refuses calls until it has reconnected.
+            found = (await eventually(self._check_up)).findings
             if until(by_kind := {each.kind: each for each in found}):
                 return by_kind
             self.skip(5 if len(self.settings) == 1 else 0)
             await asyncio.sleep(0.03)
         raise AssertionError(found)
+
+    async def _check_up(self):
+        with suppress(UnavailableError):
+            return await check_up(self.bus, limit=50, whole=True, timeout=5)
 
     async def _stop_all(self):
         for node_id in list(self.brokers):

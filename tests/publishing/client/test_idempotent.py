@@ -163,13 +163,17 @@ async def test_it_is_not_repeated_when_the_topic_may_have_forgotten_it() -> None
 @pytest.mark.parametrize(
     ("fault", "outcome"), [("overloaded", "nothing was stored"), ("lost", "it may be stored or not")]
 )
-async def test_the_delivery_timeout_ends_with_a_reason(fault: str, outcome: str) -> None:
+async def test_the_delivery_timeout_ends_with_a_reason(fault: str, outcome: str, monkeypatch) -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, delivery_timeout=1.0) as bus:
         await bus.create_topic("t")
         await bus.publish("t", b"0", idempotency_key="connected", timeout=PATIENCE)
         cluster.faults.extend([fault] * 1000)
-        with pytest.raises(DeadlineExceededError, match=outcome):
-            await bus.publish("t", b"1", idempotency_key="a")
+        # The outcome of an attempt that runs into the deadline is unknown, so the last pause passes it.
+        pauses = iter([0.01, 0.01])
+        with monkeypatch.context() as patch:
+            patch.setattr("holdfast.client.transport.backoff.Backoff.delay", lambda *_: next(pauses, 10))
+            with pytest.raises(DeadlineExceededError, match=outcome):
+                await bus.publish("t", b"1", idempotency_key="a")
         cluster.faults.clear()
         again = await bus.publish("t", b"1", idempotency_key="a", timeout=PATIENCE)
         assert again.duplicate == (fault == "lost")
