@@ -51,7 +51,7 @@ class Worker(Client):
             return {}
         # In order, a partition that moves is not waited for longer; nothing of it is handed out meanwhile.
         since = now - TIMEOUT if self.model.ordering == PARTITION else 0.0
-        mine = self.handed.keys() - self.model.consumed
+        mine = self.handed.keys() - self.model.consumed - self.model.freed_at_once(self)
         return {place: self.handed[place].key for place in mine if self.got_at[place] > since}
 
     def say(self, what: str, places: list[Place], send: object) -> None:
@@ -110,6 +110,10 @@ class Model:
         self._settled: tuple[int, list[set[int]]] = (0, [])
 
     # -- what must hold -----------------------------------------------------
+
+    def freed_at_once(self, worker: Worker) -> set[Place]:
+        """Return the records for which the leader need not wait until this member is back."""
+        return set()
 
     def check_handed(self, worker: Worker, place: Place, key: bytes, attempts: int) -> None:
         assert place not in self.durable, "handed out after it was confirmed as settled"

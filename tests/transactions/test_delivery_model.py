@@ -10,12 +10,13 @@ from collections.abc import Callable, Iterable
 from itertools import count
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from holdfast.cluster.commands import check_op, encode_op
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.delivery.log.offset_ranges import ranges_of
+from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -58,6 +59,8 @@ class Transacting(Model):
         super().__init__(seed, ordering)
         self.definition.semantics = bus_pb2.SEMANTICS_EXACTLY_ONCE
         self.deals: list[Deal] = []
+        #: The stream in which a member last asked to commit each record of its present delivery.
+        self.committed_in: dict[tuple[Worker, Place], Session] = {}
         self.late: list[Callable[[], None]] = []
         self.numbers = count(1)
         self.calm = False
@@ -145,6 +148,7 @@ class Transacting(Model):
     def propose(self, deal: Deal, claim: Claim) -> None:
         world, leader, draw = self.world, self.world.leader, self.draw
         deal.under_way += 1
+        self.committed_in.update({(deal.worker, place): claim.session for place in deal.places})
         fate = (
             "answered"
             if self.calm
@@ -273,7 +277,16 @@ class Transacting(Model):
         if not self.seeks:
             super().confirmed(what, place)
 
+    def freed_at_once(self, worker: Worker) -> set[Place]:
+        """Return the records whose calls had ended with a commit when the member's stream broke."""
+        if worker.session is not None and worker.session.welcomed:
+            return set()
+        return {
+            at for (who, at), session in self.committed_in.items() if who is worker and session.holder.gone
+        }
+
     def check_handed(self, worker: Worker, place: Place, key: bytes, attempts: int) -> None:
+        self.committed_in.pop((worker, place), None)
         if not self.seeks:
             super().check_handed(worker, place, key, attempts)
 
@@ -345,6 +358,7 @@ def consumed_by(op: log_pb2.TransactOp) -> list[Place]:
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
+@example(seed=92190)  # A transaction fails while its member is disconnected.
 def test_any_run(ordering: int, seed: int) -> None:
     model = Transacting(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
