@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
@@ -118,9 +119,16 @@ async def test_every_state_on_the_way_comes_back(tmp_path: Path) -> None:
                 point = await bus.backup(backup)
                 assert point.index >= index
         await bus.delete_topic("t0")
-        last = await bus.backup(backup, full=True)
-        index, states[last.index] = await now(broker)
+        # The broker may append an entry of its own just after the backup, whose state is then out of reach.
+        earlier = backup.rename(tmp_path / "earlier")
+        for attempt in range(10):
+            backup = shutil.copytree(earlier, tmp_path / f"backup{attempt}")
+            last = await bus.backup(backup, full=True)
+            index, found = await now(broker)
+            if index == last.index:
+                break
         assert index == last.index
+        states[index] = found
     assert verify(backup).problems == ()
     assert [bool(point.tables) for point in points(backup)] == [True, False, True]
     later = [index for index in states if index >= points(backup)[0].index]
