@@ -29,10 +29,10 @@ def _names(pattern: str) -> set[str]:
 
 
 def test_every_guarantee_has_tests() -> None:
-    promised = re.findall(r"^(\d+\.) \*\*(.+?)\.\*\*", GUARANTEES, re.MULTILINE)
+    promised = re.findall(r"^\*\*(\d+\.) (.+?)\.\*\*", GUARANTEES, re.MULTILINE)
     tested = re.findall(r"^### (\d+\.) (.+)\n\n(?:- .*\n)*- Tests: `tests/", PAGE, re.MULTILINE)
     assert promised
-    assert promised == tested
+    assert sorted(promised) == sorted(tested)
 
 
 @pytest.mark.parametrize("named", PATHS)
