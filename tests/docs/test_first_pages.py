@@ -23,12 +23,17 @@ PAGES = [
 WORDS_PER_MINUTE = 200
 
 
+def first_reading(page):
+    """Return a page without the section that is only for looking up rules."""
+    return page.read_text().partition("\n## In detail\n")[0]
+
+
 def test_each_page_ends_with_a_link_to_the_next():
     for page, following in pairwise(PAGES):
-        targets = re.findall(r"\]\(([^)#]+)", page.read_text().splitlines()[-1])
+        targets = re.findall(r"\]\(([^)#]+)", first_reading(page).splitlines()[-1])
         assert following in [(page.parent / target).resolve() for target in targets], page.name
 
 
 def test_the_pages_take_at_most_forty_minutes_to_read():
-    words = sum(len(page.read_text().split()) for page in PAGES)
-    assert words / WORDS_PER_MINUTE <= 40, "move the rules for rare cases to docs/reference"
+    words = sum(len(first_reading(page).split()) for page in PAGES)
+    assert words / WORDS_PER_MINUTE <= 40, "move the rules for rare cases to a section 'In detail'"
