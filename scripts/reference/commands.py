@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any
@@ -13,6 +14,8 @@ from scripts.reference import markdown
 _INTRODUCTION = "# Commands\n\n`holdfast COMMAND --help` shows the same texts.\n\n{}\n\n"
 #: An option that more commands than this share is described once, at the top.
 _SHARED_BY = 20
+#: A command that repeats more options of an earlier command than this refers to that command.
+_REPEATED = 2
 
 _Row = tuple[str, str]
 
@@ -20,19 +23,37 @@ _Row = tuple[str, str]
 def page() -> str:
     commands = dict(_leaves("holdfast", command_tree()))
     uses = Counter(row for command in commands.values() for row in _parameters(command))
-    shared = [row for row, count in uses.items() if count > _SHARED_BY and row[0].startswith("`-")]
-    index = [
-        (f"[`{name}`](#{name.replace(' ', '-')})", _paragraphs(command.help)[0])
-        for name, command in commands.items()
+    shared = [row for row, count in uses.items() if count > _SHARED_BY and _is_option(row)]
+    parts = [
+        _INTRODUCTION.format("\n\n".join(_paragraphs(command_tree().epilog)[1:])) + _index(),
+        "## Shared options\n\n" + markdown.table(("option", "meaning"), shared),
     ]
-    return "\n".join(
-        [
-            _INTRODUCTION.format("\n\n".join(_paragraphs(command_tree().epilog)[1:]))
-            + markdown.table(("command", "purpose"), index),
-            "## Shared options\n\n" + markdown.table(("option", "meaning"), shared),
-            *(_section(name, command, shared) for name, command in commands.items()),
-        ]
-    )
+    described: dict[str, list[_Row]] = {}
+    for name, command in commands.items():
+        rows = _parameters(command)
+        references = _references(rows, shared, described)
+        described[name] = [row for row in rows if not any(row in each for each in references.values())]
+        parts.append(_section(name, command, described[name], references))
+    return "\n".join(parts)
+
+
+def _index() -> str:
+    """Return a table of the commands at the top level, with links to their subcommands."""
+    rows = []
+    for word, command in sorted(command_tree().commands.items()):
+        if command.hidden:
+            continue
+        top, purpose = f"holdfast {word}", _paragraphs(command.help)[0]
+        if hasattr(command, "commands"):
+            links = [_link(name, name.removeprefix(f"{top} ")) for name, _ in _leaves(top, command)]
+            rows.append((f"`{word}`: {', '.join(links)}", purpose))
+        else:
+            rows.append((_link(top, word), purpose))
+    return markdown.table(("command", "purpose"), rows)
+
+
+def _link(name: str, text: str) -> str:
+    return f"[`{text}`](#{name.replace(' ', '-')})"
 
 
 def _leaves(name: str, command: Any) -> Iterator[tuple[str, Any]]:
@@ -44,14 +65,33 @@ def _leaves(name: str, command: Any) -> Iterator[tuple[str, Any]]:
             yield from _leaves(f"{name} {word}", below)
 
 
-def _section(name: str, command: Any, shared: list[_Row]) -> str:
-    rows = _parameters(command)
+def _references(
+    rows: list[_Row], shared: list[_Row], described: dict[str, list[_Row]]
+) -> dict[str, list[_Row]]:
+    """Return the options that the page has already described, under the words that say where."""
+    options = [row for row in rows if _is_option(row)]
+    repeats = {name: [row for row in options if row in earlier] for name, earlier in described.items()}
+    closest = max(repeats, key=lambda name: len(repeats[name]), default="")
+    references = {}
+    if len(repeats.get(closest, [])) > _REPEATED:
+        references[f"As for {_link(closest, closest)}"] = repeats[closest]
+    if common := [row for row in options if row in shared]:
+        references["[Shared options](#shared-options)"] = common
+    return references
+
+
+def _section(name: str, command: Any, own: list[_Row], references: dict[str, list[_Row]]) -> str:
     parts = [f"## {name}", *_paragraphs(command.help), *_paragraphs(command.epilog)]
-    if own := [row for row in rows if row not in shared]:
+    if own:
         parts.append(markdown.table(("argument or option", "meaning"), own).rstrip())
-    if also := [row[0] for row in rows if row in shared]:
-        parts.append(f"[Shared options](#shared-options): {', '.join(also)}.")
+    for where, rows in references.items():
+        names = [re.split("[ ,]", spelling.strip("`"))[0] for spelling, _ in rows]
+        parts.append(f"{where}: {', '.join(f'`{each}`' for each in names)}.")
     return "\n\n".join(parts) + "\n"
+
+
+def _is_option(row: _Row) -> bool:
+    return row[0].startswith("`-")
 
 
 def _parameters(command: Any) -> list[_Row]:

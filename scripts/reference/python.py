@@ -16,7 +16,7 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from holdfast import Client, HoldfastError, SyncClient
-from scripts.reference import markdown
+from scripts.reference import everyday, markdown
 from scripts.reference.internals import is_internal
 from scripts.reference.subjects import SUBJECTS, Subject, subject_of
 
@@ -29,6 +29,8 @@ their own, and so have [positions, times and durations](times.md).
 """
 #: A longer signature has one parameter on each line.
 _WIDTH = 100
+#: A class that repeats more methods of an earlier class than this links to their descriptions.
+_REPEATED = 2
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -39,11 +41,13 @@ class _Entry(NamedTuple):
     name: str
     subject: Subject
     text: str
+    #: The signature and the text of each method of a class, by its name.
+    methods: dict[str, str]
 
 
 def index() -> str:
     """Return the list of all names. Each has an anchor, so that links to a name work without its subject."""
-    parts = []
+    parts = ["## Everyday calls", _everyday_calls("python/")]
     for subject in SUBJECTS:
         path = f"python/{subject.page}.md"
         links = [
@@ -59,7 +63,36 @@ def page(subject: Subject) -> str:
     entries = _entries_of(subject)
     links = ",\n".join(f"[{entry.name}](#{_anchor(entry.name)})" for entry in entries)
     contents = f"This page of the [Python reference](../python.md) describes\n{links}."
-    return _join(f"# {subject.title}", contents, *(entry.text for entry in entries))
+    parts = [f"# {subject.title}", contents]
+    for number, entry in enumerate(entries):
+        parts += [entry.text, _methods_after(entries[:number], entry)]
+    return _join(*parts)
+
+
+def _methods_after(earlier: list[_Entry], entry: _Entry) -> str:
+    """Describe the methods of a class, but only link to those that an earlier class has described."""
+    own, parts = dict(entry.methods), []
+    for other in earlier:
+        repeated = [name for name, text in own.items() if other.methods.get(name) == text]
+        if len(repeated) > _REPEATED:
+            links = ", ".join(f"[`{name}`](#{_anchor(other.name + name)})" for name in repeated)
+            parts.append(f"These members are the same as in `{other.name}`: {links}.")
+            own = {name: text for name, text in own.items() if name not in repeated}
+    return _join(*parts, *(f"### {entry.name}.{name}\n\n{text}" for name, text in own.items()))
+
+
+def _everyday_calls(folder: str) -> str:
+    """Return a table of the calls that most programs need, with links to their pages in a folder."""
+    methods, rows = _methods(_bases(Client)), []
+    for name in everyday.CALLS.split():
+        link = f"{folder}{_subject_of_call(name).page}.md#{_anchor(f'Client.{name}')}"
+        rows.append((f"[`bus.{name}`]({link})", _doc(methods[name]).partition("\n\n")[0]))
+    return markdown.table(("call", "purpose"), rows).rstrip()
+
+
+def _subject_of_call(name: str) -> Subject:
+    owner = next(base for base in Client.__mro__ if name in vars(base))
+    return subject_of(f"Client.{name}", owner.__module__)
 
 
 def _anchor(name: str) -> str:
@@ -79,15 +112,16 @@ def _entries_of(subject: Subject) -> list[_Entry]:
 def _entries() -> list[_Entry]:
     entries = []
     for name, method in _methods(_bases(Client)).items():
-        owner = next(base for base in Client.__mro__ if name in vars(base))
         title = f"Client.{name}"
         text = _join(f"## {title}", _signature(method, name), _doc(method))
-        entries.append(_Entry(title, subject_of(title, owner.__module__), text))
+        entries.append(_Entry(title, _subject_of_call(name), text, {}))
     for module in _MODULES:
         for name, value in _public(module):
             home = "" if module == "holdfast" else f"Import it from `{module}`."
             text = _join(f"## {name}", home, _describe(name, value))
-            entries.append(_Entry(name, subject_of(name, value.__module__), text))
+            entries.append(
+                _Entry(name, subject_of(name, value.__module__), text, _described_methods(name, value))
+            )
     return entries
 
 
@@ -105,18 +139,48 @@ def _describe(name: str, value: Any) -> str:
     node = _definition(value)
     if not isinstance(node, ast.ClassDef):
         node = _without_internal_arguments(node)
+        if name in everyday.ARGUMENTS:
+            return _with_everyday_arguments_first(node)
         return _join(_signature(node, name), _doc(node))
-    if value in (Client, SyncClient):
+    if value is Client:
+        rest = "The [index](../python.md) lists all other calls by subject."
+        return _join(_doc(node), "Most programs need only these calls:", _everyday_calls(""), rest)
+    if value is SyncClient:
         return _doc(node)
-    bases = [base for base in _bases(value) if base not in Client.__mro__]
+    bases = _own_bases(value)
     fields = "".join(line for base in reversed(bases) for line in _fields(base))
     parts = [fields and f"```python\n{fields}```", _doc(node)]
     if value.__module__.startswith(("holdfast.inbox.", "holdfast.outbox.")) and "__init__" in vars(value):
         parts = _constructor(node, bases)
-    for method_name, method in sorted(_methods(bases).items()):
-        if not is_internal(name, method_name):
-            parts += [f"### {name}.{method_name}", _signature(method, method_name), _doc(method)]
     return _join(*parts)
+
+
+def _described_methods(name: str, value: Any) -> dict[str, str]:
+    if not inspect.isclass(value) or value in (Client, SyncClient):
+        return {}
+    return {
+        method_name: _join(_signature(method, method_name), _doc(method))
+        for method_name, method in sorted(_methods(_own_bases(value)).items())
+        if not is_internal(name, method_name)
+    }
+
+
+def _with_everyday_arguments_first(function: _Function) -> str:
+    """Describe a function with many arguments. Its long signature comes last."""
+    head, _, rest = _doc(function).partition("\n\nArguments:\n\n")
+    listed, _, tail = rest.partition("\n\n")
+    items = {item.split("`")[1]: item for item in re.split(r"\n(?=\* )", listed)}
+    first = [items.pop(name) for name in everyday.ARGUMENTS[function.name].split()]
+    return _join(
+        head,
+        "### Everyday options",
+        "\n".join(first),
+        "### Other options",
+        "\n".join(items.values()),
+        tail,
+        "### Signature",
+        _signature(function, function.name),
+    )
 
 
 def _without_internal_arguments(function: _Function) -> _Function:
@@ -143,6 +207,10 @@ def _constructor(node: ast.ClassDef, bases: list[type]) -> list[str]:
 
 def _bases(kind: type) -> list[type]:
     return [base for base in kind.__mro__ if base.__module__.startswith("holdfast")]
+
+
+def _own_bases(kind: type) -> list[type]:
+    return [base for base in _bases(kind) if base not in Client.__mro__]
 
 
 def _methods(bases: list[type]) -> dict[str, _Function]:

@@ -59,7 +59,7 @@ SUBJECTS = (
         "consuming",
         "Consuming without handlers",
         "joining consuming membership events receiving received",
-        "Client.subscribe Subscription SyncSubscription",
+        "Client.join Client.subscribe Membership SyncMembership Subscription SyncSubscription",
     ),
     Subject("groups", "Groups", "groups lag group_diagnosis find_records resolving"),
     Subject("dead-letters", "Dead letters", "dead_letters dead_letter_requests"),

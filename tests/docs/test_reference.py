@@ -40,6 +40,31 @@ def test_internals_are_omitted_and_keep_working():
         assert f"Inbox.{name}\n" not in page
 
 
+def test_the_everyday_calls_and_options_come_first():
+    index = (reference.FOLDER / "python.md").read_text(encoding="utf-8")
+    first_links = re.findall(r"\[`bus\.(\w+)`\]", index.split("\n## ")[1])
+    assert len(first_links) == 12
+    assert {"publish", "subscriber", "run"} <= set(first_links)
+
+    page = (reference.FOLDER / "python/handlers.md").read_text(encoding="utf-8")
+    options = re.findall(r"(?m)^\* `([a-z_]+)`: ", page.split("\n## ")[1])
+    assert {"group", "retry", "dead_letter", "timeout"} <= set(options[:12])
+    assert {*options, "on_made"} == set(inspect.signature(holdfast.subscriber).parameters)
+
+
+def test_a_repeated_method_links_to_its_description():
+    page = (reference.FOLDER / "python/consuming.md").read_text(encoding="utf-8")
+    assert "### Membership.nack\n" in page
+    assert "[`nack`](#membershipnack)" in page.partition("\n## Subscription\n")[2].partition("\n## ")[0]
+
+
+def test_a_repeated_option_refers_to_the_command_that_describes_it():
+    sections = (reference.FOLDER / "commands.md").read_text(encoding="utf-8").split("\n## holdfast ")
+    by_name = dict(section.split("\n", 1) for section in sections)
+    assert "| `--retention DURATION` |" in by_name["topic create"]
+    assert re.search(r"\(#holdfast-topic-create\): .*`--retention`", by_name["topic update"])
+
+
 def test_a_module_without_a_subject_is_named():
     with pytest.raises(LookupError, match="'labels', to a subject in scripts/reference/subjects"):
         subjects.subject_of("Client.set_label", "holdfast.client.calls.labels")
