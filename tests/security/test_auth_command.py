@@ -189,6 +189,21 @@ def test_a_worker_of_a_defined_group_gets_the_group_and_its_topics(bus):
     ]
 
 
+@pytest.mark.parametrize(
+    ("sources", "excess"),
+    [
+        ({"patterns": ["eu.*"], "exclude": ["eu.payroll", "eu.hr.*"]}, "eu.payroll, eu.hr.*"),
+        ({"patterns": ["eu.?"]}, "all of eu.*"),
+        ({"patterns": ["eu.*"], "topics": ["orders"]}, ""),
+    ],
+)
+def test_allow_worker_names_what_it_grants_beyond_the_topics_of_the_group(bus, capsys, sources, excess):
+    bus.group = AsyncMock(return_value=SimpleNamespace(definition=GroupDefinition(**sources)))
+    assert run(["auth", "allow-worker", "stats", "counts", "--json"]) == 0
+    warning = capsys.readouterr().err
+    assert f"also let stats read {excess}, which" in warning if excess else not warning
+
+
 @pytest.mark.parametrize("stored", ["", "dead"])
 def test_a_dead_letter_topic_that_the_worker_cannot_set_gives_a_warning_and_no_manage(bus, capsys, stored):
     definition = GroupDefinition(topics=["orders"], dead_letter=stored)

@@ -23,7 +23,7 @@ async def plan_grants(
     publishes: Sequence[str],
     timeout: float,
 ) -> list[Grant]:
-    """Return the grants for a worker of a group, and warn about a dead-letter topic that it cannot set up.
+    """Return the grants for a worker of a group, and warn where they allow too much or too little.
 
     Args:
         topics: what the worker reads, beside the topics in the group's definition.
@@ -55,8 +55,16 @@ async def plan_grants(
                 "the worker may not change its group, so its handler's retry and dead_letter will have no "
                 f"effect: put them into the set-up file, or run `{allow}`"
             )
+    # A member needs a grant on each whole pattern, and a grant has neither exceptions nor the wildcard `?`.
+    excess = list(definition.exclude or ()) if definition is not None and definition.patterns else []
+    excess += [f"all of {name.replace('?', '*')}" for name in topics if "?" in name]
+    if excess:
+        note(
+            f"warning: the grants also let {identity} read {', '.join(excess)}, which is more than group "
+            f"{group} reads. To avoid that, give the group named topics or narrower patterns, and remove "
+            "the wider grants with `holdfast auth disallow`"
+        )
     grants = [Grant(identity, "consume", f"group:{group}")]
-    # Grants have no wildcard for a single character.
     grants += [Grant(identity, "consume", f"topic:{name.replace('?', '*')}") for name in topics]
     grants += [Grant(identity, "publish", f"topic:{name}") for name in publishes]
     return list(dict.fromkeys(grants))
