@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from holdfast.cluster.state.route_view import StoredRoute
+from holdfast.common.repartitioning import repartitioned_topics
 from holdfast.rpc.access.policy import Need, Policy
 from holdfast.v1 import routes_pb2
 
 
-def to_define(definition: routes_pb2.RouteDefinition) -> Iterator[Need]:
+def to_define(route: str, definition: routes_pb2.RouteDefinition) -> Iterator[Need]:
     """Yield what setting a route takes. The route then reads and writes without any check of its own."""
     yield from _to_read(definition)
-    for name in filter(None, (definition.target, definition.dead_letter_topic)):
+    repartitioned = repartitioned_topics(route, (*definition.topics, *definition.patterns))
+    for name in filter(None, (*repartitioned, definition.target, definition.dead_letter_topic)):
         yield Need("manage", "topic", name)
 
 

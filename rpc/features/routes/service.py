@@ -56,7 +56,7 @@ class RouteService(Service):
             UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
             FailedPreconditionError: the cluster's feature level is too low.
         """
-        needs = list(to_define(request.definition))
+        needs = list(to_define(request.name, request.definition))
         if await self._node.may_only_repeat(needs, Need(None, "topic", request.definition.target)):
             old = await self._find(request.name, timeout)
             if old is not None and old.definition == check_definition(request.definition):
@@ -111,7 +111,7 @@ class RouteService(Service):
             route, generation = find_route(reader, request.name), progress_of(reader, request.name).generation
         if route is None:
             raise unknown_route(request.name)
-        await self._policy.demand(to_define(route.definition))
+        await self._policy.demand(to_define(route.name, route.definition))
         if to.WhichOneof("position") is None:
             raise invalid("to", "to is missing: earliest, latest, a time, a cut or offsets")
         starts, missed = await self._resolve(route, to, "to", left())

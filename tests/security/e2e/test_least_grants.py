@@ -8,7 +8,9 @@ import pytest
 
 import holdfast
 from holdfast.cli.actions.worker_grants import plan_grants
+from holdfast.common.repartitioning import route_name
 from holdfast.errors import ConfigurationError, PermissionDeniedError
+from holdfast.operations.repartition.start import start
 from holdfast.rpc.settings import make
 from tests.support.secure_clients import secured, secured_follower
 
@@ -39,6 +41,23 @@ async def test_a_worker_runs_with_the_grants_of_allow_worker(tmp_path, group):
         assert [record.value async for record in cluster.admin.replay("receipts")] == [b"1"]
         with pytest.raises(PermissionDeniedError):
             await worker.publish("orders", b"2")
+
+
+@pytest.mark.parametrize("old", ["shop.orders", "shop." + "o" * 230], ids=["short", "long"])
+async def test_only_the_owner_of_a_topic_starts_its_repartitioning(tmp_path, old):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics(old, "stats.own")
+        owner = await cluster.as_("shop", f"manage {old}*", f"consume {old}*")
+        reader = await cluster.as_("stats", "manage stats.*", "consume stats.*", f"consume {old}")
+        with pytest.raises(PermissionDeniedError, match=f"stats may not manage {old}"):
+            await start(reader, old, "stats.copy", partitions=8)
+        # Neither the owner's name for the route, nor a route that only looks like a repartitioning is free.
+        reserved = route_name(old, (await owner.topic(old)).created_at)
+        for name, source in ((reserved, "stats.own"), ("repartition.stats.own.1", old)):
+            with pytest.raises(PermissionDeniedError, match=r"stats may not manage shop\."):
+                await reader.set_route(name, source, to="stats.copy")
+        await reader.set_route("copy", old, to="stats.copy")
+        assert (await start(owner, old, f"{old}.v2", partitions=4)).name == reserved
 
 
 async def test_a_trial_serves_every_call_and_logs_each_missing_grant_once(tmp_path, caplog):
