@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 import msgspec
 import xxhash
@@ -113,15 +114,14 @@ def exists(r: Reader, group: str) -> bool:
     return r.get(Table.GROUPS, group.encode()) is not None
 
 
+def scan_names(r: Reader, after: str = "") -> Iterator[str]:
+    """Yield the group names that sort after ``after``, in byte order."""
+    return (key.decode() for key in r.scan_keys(Table.GROUPS, after.encode() + b"\x00" if after else b""))
+
+
 def list_groups(r: Reader, after: str = "", limit: int | None = None) -> list[str]:
     """List up to ``limit`` group names that sort after ``after``, in byte order."""
-    names: list[str] = []
-    start = after.encode() + b"\x00" if after else b""
-    for key in r.scan_keys(Table.GROUPS, start):
-        if len(names) == limit:
-            break
-        names.append(key.decode())
-    return names
+    return list(islice(scan_names(r, after), limit))
 
 
 def count(r: Reader) -> int:

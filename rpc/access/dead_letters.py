@@ -15,8 +15,9 @@ from holdfast.cluster.delivery.dead_letters.redrive import is_copy_of_origin
 from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.redriving import Planned
 from holdfast.cluster.state.group_view import stored
-from holdfast.errors import HoldfastError, InvalidArgumentError
-from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy
+from holdfast.errors import HoldfastError, InvalidArgumentError, PermissionDeniedError, UnauthenticatedError
+from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy, refusal
+from holdfast.rpc.node.caller import CALLER
 from holdfast.storage import groups
 from holdfast.storage.port import Reader, Store
 
@@ -45,7 +46,12 @@ class LetterAccess:
         found: set[str] = set()
         if not self._policy.may(whole):
             found = {group} if group else await _writers(self._store, self._topic)
-        await self._policy.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
+        try:
+            await self._policy.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
+        except (PermissionDeniedError, UnauthenticatedError):
+            if group or all(self._policy.may(Need(None, "group", name)) for name in found):
+                raise
+            raise refusal(CALLER.get().identity, whole) from None  # The error must name no hidden group.
         if found and self._policy.refuses:
             self._groups = frozenset(found)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from itertools import islice
+from functools import partial
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.log.reading import PartitionRef
@@ -23,6 +23,7 @@ from holdfast.cluster.state.route_view import (
 )
 from holdfast.conditions.budget import Evaluator
 from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.routes import may_read_sources, may_see, to_define
 from holdfast.rpc.access.rules import Free, on_topic
@@ -165,9 +166,9 @@ class RouteService(Service):
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
         with self._store.read() as reader:
-            page = tuple(islice(scan_routes(reader, request.after), _PAGE))
-            found = describe_routes(reader, [route for route in page if may_see(self._policy, route)])
-            last = page[-1].name if len(page) == _PAGE else ""
+            routes, is_visible = scan_routes(reader, request.after), partial(may_see, self._policy)
+            page, last = visible_page(routes, is_visible, _PAGE, name_of=lambda route: route.name)
+            found = describe_routes(reader, page)
             return pb.ListRoutesResponse(routes=map(self._for_caller, found), next=last)
 
     @call("Routes/ExplainRoutes", on_topic(None))

@@ -12,6 +12,7 @@ from holdfast.cluster.state.schedules import find_schedule, read_schedule
 from holdfast.cluster.timers import timetable
 from holdfast.headers import SCHEDULE
 from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.caller import CALLER
@@ -142,18 +143,16 @@ class TimerService(Service):
         """List a page of the schedules whose topics the caller has any grant on."""
         after = request.page and check_name(request.page, what="schedule", field="page")
         await self._catch_up(timeout)
-        response, size = timers_pb2.ListSchedulesResponse(), 0
         with self._store.read() as reader:
-            for _, stored in definitions.scan(reader, Kind.SCHEDULE, after):
-                row = log_pb2.ScheduleRow.FromString(stored)
-                if not self._policy.may(Need(None, "topic", row.schedule.topic)):
-                    continue
-                if len(response.schedules) >= _PAGE_ROWS or size >= _PAGE_BYTES:
-                    response.next_page = response.schedules[-1].schedule.name
-                    break
-                response.schedules.append(self._info(row))
-                size += len(stored)
-        return response
+            stored = definitions.scan(reader, Kind.SCHEDULE, after)
+            page, last = visible_page(
+                (log_pb2.ScheduleRow.FromString(row) for _, row in stored),
+                lambda row: self._policy.may(Need(None, "topic", row.schedule.topic)),
+                _PAGE_ROWS,
+                name_of=lambda row: row.schedule.name,
+                size_of=lambda row: row.ByteSize(),
+            )
+        return timers_pb2.ListSchedulesResponse(schedules=map(self._info, page), next_page=last)
 
     @call(
         "Schedules/DeleteSchedule",

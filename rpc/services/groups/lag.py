@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from holdfast.cluster.delivery.log.lag import FlowLag, Key, LagReader
-from holdfast.cluster.names import MAX_NAME, check_name, is_hidden
+from holdfast.cluster.names import MAX_NAME, check_name
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.service import page_limit
+from holdfast.rpc.services.groups.service import page_limit, page_of_groups
 from holdfast.storage import groups, journal
 from holdfast.v1 import groups_pb2
 
@@ -16,9 +18,6 @@ from holdfast.v1 import groups_pb2
 #: snapshot without a pause (10 ms).
 MAX_PARTITIONS = 500
 MAX_ROWS = 5_000
-
-#: This many group names are read at a time.
-_NAMES = 100
 
 
 class GroupLagService(Service):
@@ -64,29 +63,15 @@ class GroupLagService(Service):
             lags = LagReader(reader)
             if only and not groups.exists(reader, only):
                 raise unknown_group(only)
-            shown = 0
-            name = only or cursor.group
-            names = [name] if only or cursor.key is not None else []
-            while True:
-                for name in names:
-                    if is_hidden(name) or not groups.exists(reader, name):
-                        continue
-                    if not self._policy.may(Need(None, "group", name)):
-                        continue
-                    for lag in lags.group(name, cursor.key if name == cursor.group else None):
-                        if page.partitions and self._full(page):
-                            return page.end(self._bridge.stamp_us(), _Cursor(page.group, page.key))
-                        page.add(name, lag)
-                    shown += 1
-                    if shown == limit:
-                        more = not only and bool(groups.list_groups(reader, name, 1))
-                        return page.end(self._bridge.stamp_us(), _Cursor(name, None) if more else None)
-                if only:
-                    break
-                names = groups.list_groups(reader, name, _NAMES)
-                if not names:
-                    break
-        return page.end(self._bridge.stamp_us(), None)
+            begun = [cursor.group] if cursor.key is not None and groups.exists(reader, cursor.group) else []
+            found = [only] if only else chain(begun, groups.scan_names(reader, cursor.group))
+            names, last = page_of_groups(self._policy, found, limit)
+            for name in names:
+                for lag in lags.group(name, cursor.key if name == cursor.group else None):
+                    if page.partitions and self._full(page):
+                        return page.end(self._bridge.stamp_us(), _Cursor(page.group, page.key))
+                    page.add(name, lag)
+        return page.end(self._bridge.stamp_us(), _Cursor(last, None) if last else None)
 
     def _full(self, page: _Page) -> bool:
         return page.partitions >= self.max_partitions or page.looked >= self.max_rows

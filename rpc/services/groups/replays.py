@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from itertools import islice
 
 from holdfast.cluster.delivery.group.replay_report import describe_replay
 from holdfast.cluster.delivery.log.lookups import Lookups
@@ -17,6 +16,7 @@ from holdfast.cluster.state.replay_ops import check_can_replay, is_repeat
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, scan_replays, unknown_replay
 from holdfast.conditions import Condition
 from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Action, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.caller import CALLER
@@ -89,13 +89,13 @@ class NamedReplayService(Service):
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
         with self._store.read() as reader:
-            page = tuple(islice(scan_replays(reader, request.after), _PAGE))
-            shown = [
-                self._report(reader, replay)
-                for replay in page
-                if request.group in ("", replay.group) and self._policy.may(Need(None, "group", replay.group))
-            ]
-        return pb.ListReplaysResponse(replays=shown, next=page[-1].name if len(page) == _PAGE else "")
+            page, last = visible_page(
+                (each for each in scan_replays(reader, request.after) if request.group in ("", each.group)),
+                lambda replay: self._policy.may(Need(None, "group", replay.group)),
+                _PAGE,
+                name_of=lambda replay: replay.name,
+            )
+            return pb.ListReplaysResponse(replays=[self._report(reader, each) for each in page], next=last)
 
     @call(
         "Replays/PauseReplay",

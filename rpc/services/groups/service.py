@@ -28,13 +28,13 @@ from holdfast.common.feature_levels import REVISIONS
 from holdfast.errors import FailedPreconditionError, UnknownPartitionError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.consuming import to_define
-from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.paging import visible_page
+from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.access.rules import Free, on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import groups, partitions, topics
-from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
@@ -133,14 +133,10 @@ class GroupsService(Service):
         await self._policy.catch_up()
         answer = groups_pb2.ListGroupsResponse()
         with self._store.read() as reader:
-            names = _visible(reader, request.after, limit + 1)
-            for name in names[:limit]:
-                if not self._policy.may(Need(None, "group", name)):
-                    continue
+            names, answer.next = page_of_groups(self._policy, groups.scan_names(reader, request.after), limit)
+            for name in names:
                 answer.groups.append(group_message(reader, name, members=False, partitions=False))
                 answer.groups[-1].dropped_topics.extend(dropped_topics(reader, answer.groups[-1]))
-        if len(names) > limit:
-            answer.next = names[limit - 1]
         return answer
 
     @call(
@@ -264,16 +260,9 @@ def page_limit(asked: int) -> int:
     return asked or MAX_PAGE
 
 
-def _visible(reader: Reader, after: str, limit: int) -> list[str]:
-    """Names of groups, those of the brokers' own left out."""
-    found: list[str] = []
-    while len(found) < limit:
-        names = groups.list_groups(reader, after, limit)
-        found += [name for name in names if not is_hidden(name)]
-        if len(names) < limit:
-            break
-        after = names[-1]
-    return found[:limit]
+def page_of_groups(policy: Policy, names: Iterable[str], limit: int) -> tuple[list[str], str]:
+    """Return a page and its cursor, without the brokers' own groups and those that the caller may not see."""
+    return visible_page(names, lambda it: not is_hidden(it) and policy.may(Need(None, "group", it)), limit)
 
 
 def _partitions(request: groups_pb2.SeekGroupRequest, topic: TopicRow) -> list[int]:

@@ -357,6 +357,8 @@ async def test_each_missing_grant_is_named(where: str, tmp_path: Path) -> None:
                     "action": action,
                     "resource": pattern.rpartition(":")[2],
                 }
+                if name.endswith("DeadLetters") and action != "publish":
+                    expected["resource"] = request.topic  # The group is hidden from a caller without a grant.
                 if refused is None or refused[0] != "PERMISSION_DENIED":
                     wrong.append(f"{name}: {refused} without {missing}")
                 elif refused[1] != expected and name not in ("Topics/GetTopic", "Schedules/GetSchedule"):
