@@ -14,7 +14,7 @@ from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive, chunks
 from holdfast.v1 import log_pb2
 
-from .test_twins import archiving
+from .kit import archiving
 
 OLD_TRACE, OLD_OBJECT = trace_name(b"\xab", b"saltsalt"), "ab/1/000000000001.chunks"
 

@@ -11,33 +11,13 @@ from holdfast.cluster.archive.ownership import TRACES, trace_name
 from holdfast.cluster.configuration import Parent
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
-from holdfast.operations.archive import of_archive
 from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive
 
-from .test_jobs import VALUES, Cluster
+from .kit import VALUES, Original, archiving
 
 pytestmark = pytest.mark.slow
-
-
-class Original(Cluster):
-    def attach(self, bucket):
-        super().attach(bucket)
-        for process in self.front.processes.values():
-            process.archive.twins.interval_s = 1.0
-
-    def knows_twin(self):
-        return any("twin" in each.title for each in of_archive(self.client(lambda bus: bus.archive_status())))
-
-    def take_over(self):
-        self.client(lambda bus: bus.set_archive("/archive", take_over=True))
-
-    def unknown(self):
-        return self.client(lambda bus: bus.unknown_archive_objects())
-
-    def delete(self, names):
-        self.client(lambda bus: bus.delete_unknown_archive_objects(names))
 
 
 class Copy(Original):
@@ -56,13 +36,6 @@ def keep():
     for cluster in made:
         cluster.front.close()
         assert cluster.front.loops.errors == []
-
-
-def archiving(level=LATEST, nodes=1):
-    cluster = Original(level=level, nodes=nodes)
-    cluster.begin()
-    cluster.archived()
-    return cluster
 
 
 @pytest.mark.parametrize("level", [5, LATEST])

@@ -11,7 +11,7 @@ from holdfast.errors import MalformedBatchError
 from holdfast.records import BatchCutter, check_batch, decode_batch, encode_batch
 from holdfast.v1.records_pb2 import Header, RecordBatch, RecordHeaders, Records
 
-from .test_records import HEADERS, TIMES, envelope
+from .kit import HEADERS, TIMES, envelope
 
 VALUES = st.binary(max_size=4) | st.sampled_from([b"v" * size for size in (127, 128, 16_383, 16_384)])
 ROWS = st.lists(

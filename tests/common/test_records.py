@@ -8,7 +8,6 @@ import re
 from pathlib import Path
 from typing import Any
 
-import google_crc32c
 import pytest
 import zstandard
 from hypothesis import given
@@ -26,8 +25,9 @@ from holdfast.records import (
 )
 from holdfast.v1 import records_pb2
 
+from .kit import HEADERS, TIMES, envelope
+
 PROTO = Path(__file__).parents[2] / "proto"
-TIMES = st.integers(min_value=0, max_value=(1 << 62) - 1)
 
 
 @pytest.fixture(autouse=True, scope="module", params=["by size", "in place"])
@@ -37,16 +37,6 @@ def _both_ways(request: pytest.FixtureRequest):
         if request.param == "in place":
             patch.setattr("holdfast.records._IN_PLACE_BYTES", 1)
         yield
-
-
-HEADERS = st.lists(st.tuples(st.text(max_size=8), st.binary(max_size=8)), max_size=3)
-
-
-def envelope(payload: bytes, *, count: int = 1, compression: int = 0, crc: int | None = None) -> bytes:
-    batch = records_pb2.RecordBatch(count=count, records=payload)
-    batch.compression = compression  # type: ignore[assignment]  # also numbers that are not defined
-    batch.crc32c = google_crc32c.value(payload) if crc is None else crc
-    return batch.SerializeToString()
 
 
 def batch_of(records: records_pb2.Records, count: int | None = None) -> bytes:

@@ -17,7 +17,7 @@ from tests.support.erase_kit import erase, finish
 from tests.support.replica_kit import Replica, delete, trim
 from tests.support.rewrite_kit import framed, put, records, removal
 
-from .test_rounds import SECOND, drive, let_log_go, stored_bytes
+from .kit import SECOND, drive, let_log_go, stored_bytes
 
 LARGE = "=" + "x" * 9_000
 

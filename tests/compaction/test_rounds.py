@@ -6,18 +6,18 @@ import random
 
 import pytest
 
-from holdfast.cluster.commands import encode_audited, encode_op, frees_space
+from holdfast.cluster.commands import encode_audited, encode_op
 from holdfast.cluster.compaction.planning import plan_round
 from holdfast.cluster.compaction.reclaiming import Reclaiming
 from holdfast.cluster.compaction.round import Round
 from holdfast.records import encode_batch
-from holdfast.storage import compactions, journal, partitions, topics, waste
-from holdfast.storage.port import Table
+from holdfast.storage import compactions, partitions, topics, waste
 from holdfast.v1 import log_pb2
 from tests.support.replica_kit import Replica, trim, update
 from tests.support.rewrite_kit import framed, put, records, removal
 
-SECOND = 1_000_000
+from .kit import SECOND, drive, let_log_go, stored_bytes
+
 PLENTY = 1 << 30
 
 
@@ -28,17 +28,6 @@ def compacted(*batches):
     for batch in batches:
         replica.do(put(topic, *batch.split()))
     return replica, topic
-
-
-def drive(replica, work, meanwhile=lambda: None, *, full=False):
-    while not work.done:
-        op = work.step(replica.w)
-        meanwhile()
-        if op is not None and full and frees_space(op):
-            work.refused(no_room=True)
-        elif op is not None:
-            work.refused() if replica.run(op).results[0].HasField("error") else work.stored()
-    return work
 
 
 def compact(replica, topic, after=0, memory=PLENTY):
@@ -156,14 +145,6 @@ def test_a_small_change_in_a_large_partition_waits():
     replica.do(put(topic, "k1=2"))
     due = [plan_round(replica.w, topic, 0, replica.time_us + at * SECOND).is_due for at in (1, 5, 7)]
     assert due == [False, False, True]
-
-
-def let_log_go(replica):
-    journal.trim_to(replica.w, journal.read_meta(replica.w).applied_index, 1, 1 << 30)
-
-
-def stored_bytes(replica):
-    return sum(len(value) for _, value in replica.w.scan(Table.JOURNAL))
 
 
 def test_space_is_used_again_although_another_topic_shares_every_entry():

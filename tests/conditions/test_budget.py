@@ -10,27 +10,11 @@ from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
 from holdfast.conditions.pacer import Pacer
 
+from .kit import at_once, stepwise
+
 
 def subject_of(value):
     return Subject("t", b"", json.dumps(value).encode(), (), 0)
-
-
-def at_once(condition, subject):
-    try:
-        return condition.test(subject), subject.steps
-    except EvaluationError as error:
-        return str(error), subject.steps
-
-
-def stepwise(condition, subject):
-    pieces = condition.evaluate_stepwise(subject)
-    try:
-        while True:
-            next(pieces)
-    except StopIteration as end:
-        return end.value, subject.steps
-    except EvaluationError as error:
-        return str(error), subject.steps
 
 
 @pytest.mark.parametrize("max_steps", [3, 8, 1_000])

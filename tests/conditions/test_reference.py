@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from holdfast.conditions import Condition, EvaluationError, Subject
 
-from .test_budget import at_once, stepwise
+from .kit import at_once, stepwise
 
 if sys.version_info >= (3, 15):
     pytest.skip("the reference implementation has no build for this Python", allow_module_level=True)

@@ -112,7 +112,7 @@ class Worker:
             body["nacks"] = [{"token": token, "kind": kind, "error": error} for token, kind, error in nacks]
 
 
-class World:
+class Harness:
     """Offers what the scenarios need. Subclasses bring the brokers, the workers and the time."""
 
     def __init__(self, way, ordering):
@@ -182,7 +182,7 @@ class World:
         raise AssertionError(self.attempts())
 
 
-class Simulated(World):
+class Simulated(Harness):
     sleep = staticmethod(asyncio.sleep)
 
     def __init__(self, way, ordering, brokers):
@@ -235,7 +235,7 @@ class Simulated(World):
         assert self._stage.front.loops.errors == []
 
 
-class InTestBus(World):
+class InTestBus(Harness):
     def __init__(self, way, ordering):
         super().__init__(way, ordering)
         self._runner = asyncio.Runner()

@@ -17,28 +17,15 @@ from holdfast.cluster.levels import LATEST
 from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.errors import InternalError, UnavailableError
 from holdfast.v1 import bus_pb2
-from tests.support.sim_callers import OPTIONS
-from tests.support.sim_stage import Stage
+from tests.support.sim_callers import OPTIONS, TopicStage
 
 
-class Scene(Stage):
+class TenRecords(TopicStage):
     """Has ten records of one key in the topic ``t``."""
 
     def __init__(self, level):
         super().__init__(level=level)
-        self.admin = self.program("admin")
-        self.do(lambda bus: bus.create_topic("t", partitions=1))
         self.do(lambda bus: bus.publish_many("t", range(10), ["k"] * 10))
-
-    def spawn(self, story, process):
-        async def main():
-            async with process.client(OPTIONS) as bus:
-                return await story(bus)
-
-        return process.loop.create_task(main())
-
-    def do(self, story):
-        return self.until(self.spawn(story, self.admin))
 
     def member(self, style, name, ack_timeout=5):
         """Start a member that needs a second for a record; return its loop and the records that it begins."""
@@ -90,7 +77,7 @@ class Scene(Stage):
 
 @pytest.fixture
 def scene(request):
-    made = Scene(getattr(request, "param", LATEST))
+    made = TenRecords(getattr(request, "param", LATEST))
     yield made
     made.front.close()
     assert made.front.loops.errors == []

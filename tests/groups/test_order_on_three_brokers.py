@@ -10,31 +10,17 @@ from itertools import pairwise
 
 import pytest
 
-from holdfast.cluster.levels import LATEST
-from tests.support.sim_callers import OPTIONS
-from tests.support.sim_stage import Stage
+from tests.support.sim_callers import TopicStage
 
 RECORDS = 30
 
 
-class Scene(Stage):
+class Workers(TopicStage):
     """Notes the calls of all workers in ``calls``, as pairs of worker and offset."""
 
     def __init__(self):
-        super().__init__(level=LATEST)
+        super().__init__()
         self.calls, self.workers, self.buses = [], {}, {}
-        self.admin = self.program("admin")
-        self.do(lambda bus: bus.create_topic("t", partitions=1))
-
-    def spawn(self, story, process):
-        async def main():
-            async with process.client(OPTIONS) as bus:
-                return await story(bus)
-
-        return process.loop.create_task(main())
-
-    def do(self, story):
-        return self.until(self.spawn(story, self.admin))
 
     def publish(self, count=RECORDS):
         self.spawn(lambda bus: bus.publish_many("t", range(count), ["k"] * count), self.admin)
@@ -68,7 +54,7 @@ class Scene(Stage):
 
 @pytest.fixture
 def scene():
-    made = Scene()
+    made = Workers()
     yield made
     made.front.close()
 

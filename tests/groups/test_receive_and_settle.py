@@ -20,7 +20,7 @@ from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
-from tests.support.sim_callers import Scene
+from tests.support.sim_callers import CallerStage
 
 SEEDS = (4, 16, 25, 27, 43)
 
@@ -52,8 +52,8 @@ def test_callers_repeat_calls_fail_and_are_late() -> None:
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
-    made = Scene()
+def scene() -> Iterator[CallerStage]:
+    made = CallerStage()
     yield made
     made.front.close()
     assert made.front.loops.errors == []
@@ -64,7 +64,7 @@ def of_earlier_leader(token: str) -> str:
     return msgspec.structs.replace(decode(token), session="0.0").encode()
 
 
-def test_the_caller_of_a_late_ack_may_be_gone_before_it_is_durable(scene: Scene) -> None:
+def test_the_caller_of_a_late_ack_may_be_gone_before_it_is_durable(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a", "b")
         given = await scene.receive()
@@ -77,7 +77,7 @@ def test_the_caller_of_a_late_ack_may_be_gone_before_it_is_durable(scene: Scene)
     scene.play(work())
 
 
-def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: Scene) -> None:
+def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a")
         late = (await scene.receive())[b"a"]
@@ -88,7 +88,7 @@ def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: Scene) 
     scene.play(work())
 
 
-def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: Scene) -> None:
+def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: CallerStage) -> None:
     """A simulated loop that runs in circles is an error."""
 
     async def work() -> None:
@@ -100,7 +100,7 @@ def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: Scene) -
     scene.play(work())
 
 
-def test_an_extension_keeps_a_record_beyond_its_ack_timeout(scene: Scene) -> None:
+def test_an_extension_keeps_a_record_beyond_its_ack_timeout(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a")
         longer = bus_pb2.ExtendedRecord(token=(await scene.receive())[b"a"], by_ms=20_000)
@@ -111,7 +111,7 @@ def test_an_extension_keeps_a_record_beyond_its_ack_timeout(scene: Scene) -> Non
     scene.play(work())
 
 
-def test_a_repeated_answer_comes_with_new_leases(scene: Scene) -> None:
+def test_a_repeated_answer_comes_with_new_leases(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a")
         given = await scene.receive("one")
@@ -124,7 +124,7 @@ def test_a_repeated_answer_comes_with_new_leases(scene: Scene) -> None:
     scene.play(work())
 
 
-def test_a_repeated_answer_leaves_out_what_is_settled(scene: Scene) -> None:
+def test_a_repeated_answer_leaves_out_what_is_settled(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a", "b")
         given = await scene.receive("one")
@@ -136,7 +136,7 @@ def test_a_repeated_answer_leaves_out_what_is_settled(scene: Scene) -> None:
     scene.play(work())
 
 
-def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: Scene) -> None:
+def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a")
         given = await scene.receive()
@@ -160,7 +160,7 @@ def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: Scene)
     ("calm", "stopping", "calls"), [(False, False, 6), (True, False, 20), (True, True, 6)]
 )
 def test_only_in_the_calm_a_caller_repeats_a_settle_until_it_is_answered(
-    scene: Scene, monkeypatch: pytest.MonkeyPatch, calm: bool, stopping: bool, calls: int
+    scene: CallerStage, monkeypatch: pytest.MonkeyPatch, calm: bool, stopping: bool, calls: int
 ) -> None:
     """Let 19 calls fail, as they do at the addresses of removed brokers."""
     caller = Caller(scene.front, History(), "f", Calls(random.Random(1)))

@@ -16,27 +16,14 @@ from holdfast.errors import GroupConflictError, StorageFullError
 from holdfast.rpc.services.consume import receiver
 from holdfast.rpc.services.consume.receiver import Receiver
 from holdfast.v1 import bus_pb2
-from tests.support.sim_callers import OPTIONS
-from tests.support.sim_stage import Stage
+from tests.support.sim_callers import TopicStage
 
 BOTH_LEVELS = [STORED_LEASES.level - 1, LATEST]
 YEAR_US = 365 * 86_400 * 10**6
 
 
-class Scene(Stage):
+class Receivers(TopicStage):
     """Has the group ``g``. Each call is made by a new client, as by a serverless function."""
-
-    def __init__(self, level):
-        super().__init__(level=level)
-        self.process = self.program()
-        self.do(lambda bus: bus.create_topic("t", partitions=1))
-
-    def do(self, story):
-        async def main():
-            async with self.process.client(OPTIONS) as bus:
-                return await story(bus)
-
-        return self.run(main(), self.process, 90)
 
     def begin(self, values, ordering="key", **options):
         """Publish values such as ``a1``, whose first letter is their key."""
@@ -67,7 +54,7 @@ class Scene(Stage):
 
 @pytest.fixture
 def scene(request):
-    made = Scene(getattr(request, "param", LATEST))
+    made = Receivers(getattr(request, "param", LATEST))
     yield made
     made.front.close()
     assert made.front.loops.errors == []

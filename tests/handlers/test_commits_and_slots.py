@@ -14,7 +14,7 @@ from holdfast.errors import UnavailableError
 from holdfast.testing.clock import VirtualClock
 
 from .kit import record, turns
-from .test_solo import Member, suspect
+from .suspect_kit import Member, suspect
 
 
 class Worker:

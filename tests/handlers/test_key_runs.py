@@ -12,6 +12,7 @@ from holdfast import Breaker, Record, RejectRecord, Retry, RetryLater, subscribe
 from holdfast.client.consuming.member_core import MemberCore
 from holdfast.client.model.handler_errors import ParkRecord
 from holdfast.testing import TestBus
+from tests.support.testbus import publish_at_once
 
 #: With these options, ten records of a key come as one run, and record 4 is in its middle.
 RUN: dict[str, Any] = {"group": "g", "ordering": "key", "concurrency": 2, "prefetch": 40}
@@ -36,12 +37,6 @@ def sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
     monkeypatch.setattr(MemberCore, "_enqueue", noting)
     return seen
-
-
-async def publish(bus: TestBus, count: int, keys: int = 1, value: bytes = b"quick", topic: str = "t") -> None:
-    async with bus.transaction() as transaction:
-        for number in range(count):
-            transaction.publish(topic, value, b"%d" % (number % keys))
 
 
 def worker(
@@ -87,7 +82,7 @@ async def test_the_size_of_deliveries(bus, sizes, options, keys, seconds, larges
         if seconds:
             await bus.clock.sleep(seconds)
 
-    await publish(bus, 300 if len(largest) > 1 else 40, keys)
+    await publish_at_once(bus, 300 if len(largest) > 1 else 40, keys)
     await bus.advance(30)
     assert max(sizes) in largest
 
@@ -103,10 +98,10 @@ async def test_a_worker_gives_records_back_when_its_calls_turn_slow(bus, sizes, 
 
     relieved: list[int] = []
     bus.subscriber("t", group="g", ordering=ordering)(handle)
-    await publish(bus, 200, 200)
+    await publish_at_once(bus, 200, 200)
     await bus.settle()
     sizes.clear()
-    await publish(bus, 60, keys, b"slow")
+    await publish_at_once(bus, 60, keys, b"slow")
     await bus.advance(1)
     assert sizes[0] == 60
     assert sum(sizes) < 200, "the broker kept the old credits"
@@ -124,9 +119,9 @@ async def test_a_worker_that_turns_slow_keeps_no_job_beside_an_idle_worker(bus) 
     begun: list[int] = []
     for _ in range(3):
         bus.include(subscriber("t", group="g", ordering="none")(handle))
-    await publish(bus, 600)
+    await publish_at_once(bus, 600)
     await bus.settle()
-    await publish(bus, 3, value=b"slow")
+    await publish_at_once(bus, 3, value=b"slow")
     await bus.advance(1)
     assert sorted(begun) == [600, 601, 602]
 
@@ -138,7 +133,7 @@ async def test_a_worker_that_turns_slow_keeps_no_job_beside_an_idle_worker(bus) 
 )
 async def test_the_rest_of_a_run_waits_for_a_retry(bus, sizes, options) -> None:
     worker(bus, calls := [], raising(ValueError()), **options)
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(60)
     assert (sizes[0], calls) == (10, FAILED_ONCE)
 
@@ -147,7 +142,7 @@ async def test_the_rest_of_a_run_waits_for_a_retry(bus, sizes, options) -> None:
 async def test_other_failures_in_a_run_repeat_one_record(bus, fault) -> None:
     at_four = {"timeout": lambda _: bus.clock.sleep(99), "own nack": Record.nack}.get(fault)
     member = worker(bus, calls := [], at_four, timeout=2)
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(4.5)
     if fault == "kill":
         bus.kill(member)
@@ -164,7 +159,7 @@ async def test_a_thread_that_nacks_its_record_stops_the_run(bus) -> None:
             record.nack()
 
     calls: list[tuple[int, int]] = []
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(30)
     assert calls == FAILED_ONCE
 
@@ -176,14 +171,14 @@ async def test_a_run_continues_in_order(bus, event, semantics) -> None:
     member = worker(
         bus, calls := [], raising(RejectRecord("bad")) if event == "dead letter" else None, **options
     )
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(4.5)
     if event == "stop":
         bus.stop(member)
     elif event == "new leader":
         bus.restart_broker()
     worker(bus, calls, **options)
-    await publish(bus, 2)
+    await publish_at_once(bus, 2)
     await bus.advance(30)
     assert calls == [(n, 1) for n in range(12)]
 
@@ -191,7 +186,7 @@ async def test_a_run_continues_in_order(bus, event, semantics) -> None:
 @pytest.mark.parametrize(("action", "first"), [("retry_record", 4), ("discard_record", 5)])
 async def test_an_operator_resolves_a_parked_record_of_a_run(bus, client, action, first) -> None:
     worker(bus, calls := [], raising(ParkRecord()))
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(30)
     (stuck,) = await client.stuck_records("g")
     await getattr(client, action)("g", stuck)
@@ -201,7 +196,7 @@ async def test_an_operator_resolves_a_parked_record_of_a_run(bus, client, action
 
 async def test_a_run_counts_as_one_busy_handler(bus, client) -> None:
     worker(bus, [], lambda _: bus.clock.sleep(99))
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(60)
     (stuck,) = await client.stuck_records("g")
     assert (stuck.held_up, (await client.diagnose_group("g")).busy) == (5, 1)
@@ -209,7 +204,7 @@ async def test_a_run_counts_as_one_busy_handler(bus, client) -> None:
 
 async def test_a_seek_repeats_the_whole_run(bus, client) -> None:
     worker(bus, calls := [])
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(4.5)
     await client.seek_group("g", "t", "earliest")
     await bus.advance(30)
@@ -224,7 +219,7 @@ async def test_records_that_often_wait_behind_failures_lose_no_attempt(bus, monk
         if record.attempt == 1:
             raise RetryLater(0.1)
 
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(30)
     assert bus.attempts("g") == [1, 2] * 10
 
@@ -238,9 +233,9 @@ async def test_a_crash_repeats_only_the_running_record_and_charges_none(bus, ord
 
     bus.create_topic("wide", 3)
     member = bus.include(handle)
-    await publish(bus, 1, topic="wide")
+    await publish_at_once(bus, 1, topic="wide")
     await bus.advance(2)
-    await publish(bus, 20, 7, topic="wide")
+    await publish_at_once(bus, 20, 7, topic="wide")
     await bus.advance(done + 0.5)
     running = bus.calls("g")[-1]
     bus.kill(member)
@@ -261,8 +256,8 @@ async def test_a_record_that_kills_a_quick_worker_is_found(bus, monkeypatch, ord
             bus.kill(bus.members[0])  # The acks of the records before it have not been sent.
             await bus.clock.sleep(1)
 
-    await publish(bus, before, keys)
-    await publish(bus, 1, value=b"kills")
+    await publish_at_once(bus, before, keys)
+    await publish_at_once(bus, 1, value=b"kills")
     for _ in range(3 + 2):
         if not bus.members:
             bus.include(handle)
@@ -279,10 +274,10 @@ async def test_a_batch_waits_only_without_a_backlog(bus, options) -> None:
         batches.append([record.offset for record in records])
 
     batches: list[list[int]] = []
-    await publish(bus, 60, 3)
+    await publish_at_once(bus, 60, 3)
     await bus.advance(5.1)
     assert batches == [[n, n + 1, n + 2] for n in range(0, 60, 3)]
-    await publish(bus, 3, 3)
+    await publish_at_once(bus, 3, 3)
     await bus.advance(4)
     assert len(batches) == 20
 
@@ -298,7 +293,7 @@ async def test_records_that_wait_behind_a_slow_call_lose_no_attempt(bus, cause) 
                 record.ack()
             await bus.clock.sleep(15)
 
-    await publish(bus, 40, 40)
+    await publish_at_once(bus, 40, 40)
     await bus.settle()
     async with bus.transaction() as transaction:
         for name in ("slow", "a", "b"):
@@ -313,7 +308,7 @@ async def test_a_run_from_before_a_seek_does_not_count_at_a_new_leader(
     bus, client, monkeypatch, semantics, has_heard
 ) -> None:
     worker(bus, calls := [], semantics=semantics)
-    await publish(bus, 10)
+    await publish_at_once(bus, 10)
     await bus.advance(4.5)
     with monkeypatch.context() as patch:
         if not has_heard:
@@ -327,7 +322,7 @@ async def test_a_run_from_before_a_seek_does_not_count_at_a_new_leader(
 
 async def test_a_member_of_join_gets_the_record_that_it_held_during_a_seek_again(bus, client) -> None:
     await client.put_group("g", holdfast.GroupDefinition(topics=["t"], ordering="key"))
-    await publish(bus, 3)
+    await publish_at_once(bus, 3)
     async with client.join("g") as member:
         (held,) = await member.take(1)
         await client.seek_group("g", "t", "earliest")

@@ -10,8 +10,7 @@ from holdfast.chaos.sim.cluster import SimCall
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 
-from .test_members import add, born, configuration, remove, votes
-from .test_plain_majorities import begin_removal, is_undecided
+from .members_kit import add, begin_removal, born, configuration, is_undecided, remove, votes
 
 SHORT_LOG = EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=16)
 

@@ -12,7 +12,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.storage.port import Table
 
-from .test_snapshots import installed, watch_chunks
+from .snapshots_kit import installed, publish_in_turn, watch_chunks
 
 SETTINGS = EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=8)
 EAST = ["n1", "n2", "n3"]
@@ -40,16 +40,11 @@ def two_sites(standbys=1, **settings):
     for name in west:
         add_standby(sim, name)
         sim.settle()
-    publish(sim, 20)
+    publish_in_turn(sim, 20)
     sim.run_for(0.2)
     for name in west:
         sim.nodes[name].events.clear()
     return sim
-
-
-def publish(sim, count, size=10):
-    for _ in range(count):
-        assert sim.publish(b"%d" % len(sim.calls) + bytes(size)).ok
 
 
 def log_lengths(sim):
@@ -69,7 +64,7 @@ def test_a_standby_needs_no_snapshot_after_an_outage(event):
     sim = two_sites()
     sim.network.partition(EAST, ["n4"])
     for _ in range(3):
-        publish(sim, 25)
+        publish_in_turn(sim, 25)
         if event == "elections":
             change_leader(sim)
         elif event == "hand_overs":
@@ -84,7 +79,7 @@ def test_a_standby_needs_no_snapshot_after_an_outage(event):
     sim.settle()
     assert not installed(sim.nodes["n4"])
     sim.check_nothing_lost()
-    publish(sim, 10)
+    publish_in_turn(sim, 10)
     assert max(log_lengths(sim)) < SHORT
 
 
@@ -92,11 +87,11 @@ def test_a_standby_needs_no_snapshot_after_an_outage(event):
 def test_the_log_for_a_standby_is_given_up_at_its_limit(trouble, caplog):
     sim = two_sites(keep_bytes_for_laggards=40_000, window_messages=4, snapshot_stall=1.0)
     trouble(sim, "n4")
-    publish(sim, 30, size=1000)
+    publish_in_turn(sim, 30, size=1000)
     assert min(log_lengths(sim)) > 30
-    publish(sim, 15, size=1000)
+    publish_in_turn(sim, 15, size=1000)
     sim.run_for(2.0)
-    publish(sim, 20)
+    publish_in_turn(sim, 20)
     assert max(log_lengths(sim)) < SHORT
     assert caplog.text.count("the standby n4 lacks more of the log") == 1
     assert events.StandbyLeftBehind("n4") in sim.leader().events
@@ -108,11 +103,11 @@ def test_the_log_for_a_standby_is_given_up_at_its_limit(trouble, caplog):
 def test_a_standby_that_is_lost_does_not_cost_another_one_its_log():
     sim = two_sites(standbys=2, keep_bytes_for_laggards=20_000)
     sim.crash("n5")
-    publish(sim, 30, size=1000)
+    publish_in_turn(sim, 30, size=1000)
     sim.crash("n4")
-    publish(sim, 30)
+    publish_in_turn(sim, 30)
     change_leader(sim)
-    publish(sim, 10)
+    publish_in_turn(sim, 10)
     standby = sim.start("n4")
     sim.settle()
     assert not installed(standby)
@@ -121,7 +116,7 @@ def test_a_standby_that_is_lost_does_not_cost_another_one_its_log():
 def test_full_brokers_free_the_log_of_a_standby_without_any_write():
     sim = two_sites(trim_rows_per_turn=8)
     sim.crash("n4")
-    publish(sim, 60)
+    publish_in_turn(sim, 60)
     for name in EAST:
         sim.nodes[name].engine.core.commit_store()
         sim.nodes[name].store.disk_free = SETTINGS.storage_reserve - 1
@@ -132,9 +127,9 @@ def test_full_brokers_free_the_log_of_a_standby_without_any_write():
 def test_removing_an_absent_standby_frees_its_log():
     sim = two_sites()
     sim.crash("n4")
-    publish(sim, 30)
+    publish_in_turn(sim, 30)
     assert sim.reconfigure(lambda old: old.without("n4")).ok
-    publish(sim, 5)
+    publish_in_turn(sim, 5)
     assert max(log_lengths(sim)) < SHORT
 
 
@@ -146,7 +141,7 @@ def test_a_frozen_standby_takes_bounded_memory(monkeypatch):
     monkeypatch.setattr(
         type(leader.transport), "backlog", lambda _, name: len(standby.transport.inbox) * (name == "n4")
     )
-    publish(sim, 50)
+    publish_in_turn(sim, 50)
     sim.run_for(2.0)
     assert len(standby.transport.inbox) < 10
     assert len(leader.engine.core.journal._cache) == 20
@@ -159,17 +154,17 @@ def test_a_frozen_standby_takes_bounded_memory(monkeypatch):
 def test_a_frozen_standby_costs_no_frame_for_each_commit():
     sim = two_sites(window_messages=4)
     sim.pause("n4")
-    publish(sim, 5)
+    publish_in_turn(sim, 5)
     inbox = sim.nodes["n4"].transport.inbox
     before, began = len(inbox), sim.world.now
-    publish(sim, 50)
+    publish_in_turn(sim, 50)
     assert len(inbox) - before <= 2 + (sim.world.now - began) / SETTINGS.heartbeat
 
 
 def test_the_first_snapshot_of_a_new_standby_continues_after_a_broken_link():
     """The new broker knows no members yet, so it forgets its leader together with the link."""
     sim = two_sites(standbys=0, snapshot_chunk_bytes=1000, snapshot_window_bytes=2000)
-    publish(sim, 30, size=1000)
+    publish_in_turn(sim, 30, size=1000)
     chunks, leader = watch_chunks(sim), sim.leader().node_id
     sim.network.slow_down(leader, "n4", (0.025, 0.025))
     add_standby(sim, "n4")

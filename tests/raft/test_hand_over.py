@@ -5,7 +5,7 @@ import pytest
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 
-from .test_members import born
+from .members_kit import born
 
 
 def publish_for(cluster, node, seconds):

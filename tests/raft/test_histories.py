@@ -15,7 +15,7 @@ from holdfast.cluster.recovery import begin_history
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.storage.port import Table
 
-from .test_members import configuration, level, votes
+from .members_kit import configuration, level, votes
 
 TODAY = EngineSettings(max_level=LATEST)
 BY_COMMAND = replace(TODAY, auto_found=False)

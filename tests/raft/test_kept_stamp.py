@@ -10,7 +10,7 @@ from holdfast.cluster.erasure.vacuum import vacuum
 from holdfast.storage import journal
 from holdfast.storage.port import Table
 
-from .test_snapshots import far_behind, installed
+from .snapshots_kit import far_behind, installed
 
 HOUR_US = 3_600_000_000
 

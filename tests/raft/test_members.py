@@ -8,68 +8,19 @@ from dataclasses import replace
 
 import pytest
 
-from holdfast.chaos.sim.cluster import SimCluster, SimNode
+from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.cluster.configuration import Configuration, Member, check_step
 from holdfast.cluster.raft.messages import CONFIGURATION
-from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
     LimitExceededError,
-    NoLeaderError,
     RemovedError,
 )
 
-NEWEST = EngineSettings(max_level=2)
+from .members_kit import NEWEST, add, born, change, configuration, level, remove, votes
+
 HOUR_US = 3_600_000_000
-
-
-def born(nodes: int, spares: int = 0, seed: int = 1, settings: EngineSettings = NEWEST) -> SimCluster:
-    """A cluster at the newest level."""
-    cluster = SimCluster(nodes, seed=seed, settings=settings, spares=spares)
-    cluster.elect()
-    assert cluster.run_until(lambda: level(cluster) == settings.max_level)
-    cluster.settle()
-    return cluster
-
-
-def level(cluster: SimCluster) -> int:
-    return min(configuration(node).level for node in cluster.nodes.values() if node.up)
-
-
-def configuration(node: SimNode) -> Configuration:
-    assert node.engine is not None
-    return node.engine.configuration()
-
-
-def add(cluster: SimCluster, *node_ids: str, replaces: str = "") -> None:
-    for node_id in node_ids:
-        engine = cluster.start(node_id).engine
-        assert engine is not None
-        member = Member(node_id, directory=engine.status().directory, votes=False, replaces=replaces)
-        assert change(cluster, lambda old, member=member: old.with_member(member)).ok
-
-
-def remove(cluster: SimCluster, node_id: str) -> None:
-    assert change(cluster, lambda old: old.without(node_id)).ok
-
-
-def change(cluster: SimCluster, wanted):
-    """Have it done by whoever leads, as a client does."""
-    for _ in range(20):
-        cluster.run_until(lambda: cluster.leader() is not None)
-        call = cluster.reconfigure(wanted)
-        if not isinstance(call.error, NoLeaderError):
-            return call
-        cluster.run_for(0.1)
-    raise AssertionError("no leader took the change")
-
-
-def votes(cluster: SimCluster, *node_ids: str) -> bool:
-    """All that are up agree that exactly these vote."""
-    return cluster.run_until(
-        lambda: all(configuration(n).voters == set(node_ids) for n in cluster.nodes.values() if n.up), 20.0
-    )
 
 
 def test_a_new_cluster_reaches_the_newest_level_at_once() -> None:

@@ -10,7 +10,7 @@ from holdfast.cluster.raft.membership.greeting import STRANGER
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.v1 import peer_pb2
 
-from .test_members import add, configuration, remove, votes
+from .members_kit import add, configuration, remove, votes
 
 
 def upgraded(level):

@@ -6,7 +6,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.membership import roster
 from holdfast.cluster.raft.settings import EngineSettings
 
-from .test_members import born
+from .members_kit import born
 
 SETTINGS = EngineSettings(max_level=LATEST)
 

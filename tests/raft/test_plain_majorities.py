@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.levels import FIRST, LATEST
@@ -13,13 +12,7 @@ from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.recovery import recover
 from holdfast.storage.journal import FIRST_BASE_INDEX
 
-from .test_members import add, born, configuration, votes
-
-
-def is_undecided(node):
-    """Tell whether a node has a configuration that it does not know to be committed."""
-    core = node.engine.core
-    return core.journal.configuration_index > core.commit_index
+from .members_kit import add, begin_removal, born, configuration, is_undecided, votes
 
 
 @pytest.mark.parametrize("level", range(FIRST, LATEST + 1))
@@ -74,17 +67,6 @@ def test_two_of_three_voters_go_on_if_the_leader_dies_just_after_a_promotion():
     cluster.crash(leader.node_id)
     cluster.elect()
     assert cluster.publish(b"later").ok
-
-
-def begin_removal():
-    """Return a cluster of three, its leader, the follower that stays, and the one that is being removed."""
-    cluster = born(3, settings=EngineSettings(max_level=LATEST))
-    assert cluster.publish(b"kept").ok
-    leader = cluster.elect()
-    other, departing = (node for node in cluster.nodes.values() if node is not leader)
-    call = SimCall(b"", leader.node_id, cluster.world.now)
-    leader.engine.reconfigure(lambda old: old.without(departing.node_id), call, cluster.world.now + 1)
-    return cluster, leader, other, departing
 
 
 @pytest.mark.parametrize("departing_loses_disk", [False, True])

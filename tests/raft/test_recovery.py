@@ -11,7 +11,7 @@ from holdfast.cluster.recovery import examine, recover
 from holdfast.errors import StorageError
 from holdfast.storage.memory_store import MemoryStore
 
-from .test_members import NEWEST, add, born, configuration, votes
+from .members_kit import NEWEST, add, born, configuration, votes
 
 
 def test_a_survivor_leads_a_cluster_of_one_and_refuses_the_others() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from holdfast.cluster.configuration import Member
 
-from .test_members import add, born, configuration, votes
+from .members_kit import add, born, configuration, votes
 
 
 def promote_unheard(seed=1):

@@ -8,33 +8,19 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.sim import SimCluster, SimNode
-from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.storm import SHORT_LOG
 from holdfast.cluster import events
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.levels import LATEST
-from holdfast.cluster.raft.repair import RepairCounters
 from holdfast.errors import StorageError
 from holdfast.storage import journal
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 
+from .repair_kit import counters, rot, rotten, tell
+
 #: Nothing is remembered: every row is read back from the store.
 NO_CACHE = EngineSettings(cache_bytes=0)
-
-
-def rot(node: SimNode, table: Table, key: bytes, bit: int) -> None:
-    if node.engine is not None:
-        node.engine.core.persist_store()  # what is not on the disk cannot rot there
-    assert node.store.damage(table, key, bit)
-
-
-def rotten(node: SimNode, index: int, bit: int = 200) -> DamagedRowError:
-    """Flip a bit of a log entry; the error its reader gets."""
-    rot(node, Table.JOURNAL, journal.row_key(index), bit)
-    with node.store.read() as reader, pytest.raises(DamagedRowError) as caught:
-        journal.expect(reader, index)
-    return caught.value
 
 
 def sound(node: SimNode) -> bool:
@@ -47,22 +33,9 @@ def sound(node: SimNode) -> bool:
     return True
 
 
-def counters(node: SimNode) -> RepairCounters:
-    assert node.engine is not None
-    return node.engine.repairs
-
-
 def last(node: SimNode) -> int:
     assert node.engine is not None
     return node.engine.status().last_log_index
-
-
-def tell(node: SimNode, damage: DamagedRowError, seconds: float = 2.0) -> SimCall:
-    assert node.engine is not None
-    call = SimCall(b"", node.node_id, node.clock.monotonic())
-    node.engine.repair(damage, call, node.clock.monotonic() + seconds)
-    node.touched = True
-    return call
 
 
 @pytest.mark.parametrize("bit", [0, 40, 95, 96, 104, 300])

@@ -17,7 +17,7 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 
-from .test_repair import counters, rot, tell
+from .repair_kit import counters, rot, tell
 
 APPLY = "_SyncObj__applyLogEntries"
 

@@ -5,7 +5,7 @@ import pytest
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 
-from .test_members import add, born, configuration, remove, votes
+from .members_kit import add, born, configuration, remove, votes
 
 TODAY = EngineSettings(max_level=LATEST)
 

@@ -13,23 +13,7 @@ from holdfast.cluster import events
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.v1 import peer_pb2
 
-
-def far_behind(sim: SimCluster, values: int = 120, size: int = 2000) -> SimNode:
-    """Stop a follower, then write until the log it would need is gone."""
-    sim.elect()
-    node = sim.followers()[0]
-    sim.crash(node.node_id)
-    for i in range(values):
-        assert sim.publish(b"%d-" % i + b"x" * size).ok
-    leader = sim.leader()
-    assert leader is not None
-    assert leader.engine is not None
-    assert leader.engine.status().first_log_index > 60
-    return node
-
-
-def installed(node: SimNode) -> list[events.SnapshotInstalled]:
-    return [event for event in node.events if isinstance(event, events.SnapshotInstalled)]
+from .snapshots_kit import far_behind, installed, watch_chunks
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -213,19 +197,6 @@ def test_the_log_that_is_kept_for_a_snapshot_is_bounded(trouble: str, monkeypatc
     for _ in range(12):
         assert sim.publish(b"x" * (10_000 if trouble == "too_many_bytes" else 1)).ok
     assert log_length(sim) < 40
-
-
-def watch_chunks(sim: SimCluster) -> list[peer_pb2.SnapshotChunk]:
-    """Return a list that collects every chunk with data that is sent from now on."""
-    chunks = []
-
-    def note(sender, receiver, frame):
-        if frame.snapshot_chunk.data:
-            chunks.append(frame.snapshot_chunk)
-        return frame
-
-    sim.network.taps.append(note)
-    return chunks
 
 
 @pytest.mark.parametrize("trouble", ["silence", "reset"])

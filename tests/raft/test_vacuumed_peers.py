@@ -13,7 +13,7 @@ from holdfast.storage import erasures, partitions
 from holdfast.storage.port import Table
 from holdfast.v1 import erasures_pb2, log_pb2
 
-from .test_repair import rotten, tell
+from .repair_kit import rotten, tell
 
 SECRET = b"the erased value"
 

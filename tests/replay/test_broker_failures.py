@@ -16,12 +16,12 @@ from holdfast.client.tables import follower
 from holdfast.client.transport import near_broker
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError, UnknownTopicError
 from holdfast.rpc.services.consume.merged_reading import MergedReading
-from tests.support.sim_zones import Scene
+from tests.support.sim_zones import ZonedBrokers
 
 
 @pytest.fixture
 def scene(monkeypatch):
-    return Scene(monkeypatch)
+    return ZonedBrokers(monkeypatch)
 
 
 async def count(bus, topic):
@@ -189,7 +189,7 @@ def test_a_cluster_at_level_4_refuses_the_actions_of_level_5_and_stores_no_trace
             with pytest.raises(FailedPreconditionError, match="feature level 5"):
                 await call
 
-    Scene(monkeypatch, level=4).play(program)
+    ZonedBrokers(monkeypatch, level=4).play(program)
 
 
 def test_a_cluster_of_an_older_release_refuses_cuts(monkeypatch):
@@ -197,7 +197,7 @@ def test_a_cluster_of_an_older_release_refuses_cuts(monkeypatch):
         with pytest.raises(FailedPreconditionError, match="cuts need feature level 4"):
             await bus.cut()
 
-    Scene(monkeypatch, level=3).play(program)
+    ZonedBrokers(monkeypatch, level=3).play(program)
 
 
 def test_after_a_restore_a_table_loads_anew_and_a_cut_is_refused(scene, monkeypatch):

@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import GroupDefinition, Retry
 from holdfast.errors import AlreadySettledError
-from tests.support.sim_zones import Scene
+from tests.support.sim_zones import ZonedBrokers
 
 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
@@ -51,4 +51,4 @@ def test_an_operator_and_a_worker_settle_a_record_once(monkeypatch, ordering):
             await operator.discard_record("g", record[:3])
             assert (await asyncio.wait_for(following, 0.2)).value == b"next"
 
-    Scene(monkeypatch).play(program)
+    ZonedBrokers(monkeypatch).play(program)

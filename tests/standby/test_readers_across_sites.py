@@ -7,7 +7,8 @@ from holdfast.chaos.sim.network import address_of
 from holdfast.chaos.sim.services import Front
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.errors import HistoryChangedError, InvalidArgumentError
-from tests.standby.test_promotion import Sites
+
+from .sites import Sites
 
 both_kinds = pytest.mark.parametrize("topics", ["t", ["t"]], ids=["single", "merged"])
 

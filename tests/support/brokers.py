@@ -13,6 +13,7 @@ from google.rpc import error_details_pb2
 from grpc_health.v1 import health_pb2_grpc
 from grpc_status import rpc_status
 
+import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import open_channel
 from holdfast.records import decode_batch, encode_batch
@@ -21,6 +22,7 @@ from holdfast.rpc.settings import make
 from holdfast.v1 import (
     bus_pb2,
     bus_pb2_grpc,
+    cluster_pb2,
     cluster_pb2_grpc,
     topics_pb2,
     topics_pb2_grpc,
@@ -176,3 +178,14 @@ def retry_delay_ms(caught: grpc.aio.AioRpcError) -> int | None:
         if detail.Unpack(info):
             return int(info.retry_delay.ToMilliseconds())
     return None
+
+
+async def leader_first(clients: list[Client]) -> list[int]:
+    """Return the indexes of the three brokers, with the leader's first."""
+    status = await clients[0].cluster.GetStatus(cluster_pb2.GetStatusRequest(), timeout=10)
+    leader = int(status.leader_id[1]) - 1
+    return [leader, *(n for n in range(3) if n != leader)]
+
+
+def connect_to(node) -> holdfast.Client:
+    return holdfast.connect(node.broker.client_address)

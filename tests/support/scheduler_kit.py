@@ -296,7 +296,7 @@ def unpack(fetched: Fetched) -> list[Sent]:
     return sent
 
 
-class World:
+class ScheduledGroup:
     """A log, a group over it, and its members; for directed tests."""
 
     def __init__(self, definition: Definition, count: int = 1) -> None:

@@ -5,30 +5,27 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.services import ClientProcess, Front
+from holdfast.chaos.sim.services import ClientProcess
 from holdfast.client.options import ClientOptions
-from holdfast.cluster.state.machine import StateMachine
+from holdfast.cluster.levels import LATEST
 from holdfast.v1 import bus_pb2
+from tests.support.sim_stage import Stage
 
 OPTIONS = ClientOptions(trace_context=False)
 DEFINITION = bus_pb2.GroupDefinition(topics=["t"], ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=5_000)
 
 
-class Scene:
-    """Three brokers with a topic, and a program that calls the leader."""
+class CallerStage(Stage):
+    """Has three brokers, and a program that calls the leader."""
 
     def __init__(self) -> None:
-        self.sim = SimCluster(3, seed=1, machine=StateMachine)
-        self.front = Front(self.sim)
-        self.leader = leader = self.sim.elect()
-        self.process: ClientProcess = self.front.process("c")
+        super().__init__()
+        self.leader = leader = self.sim.leader()
+        self.process: ClientProcess = self.program()
         self.channel: Any = self.process.channel(self.front.processes[leader.node_id].address)
 
     def play(self, work: Any) -> None:
-        task = self.process.loop.create_task(work)
-        assert self.sim.run_until(task.done, 60.0), task
-        task.result()
+        self.run(work, self.process)
 
     async def publish(self, *values: str) -> None:
         """Publish records in one batch."""
@@ -52,3 +49,25 @@ class Scene:
         path = f"/holdfast.v1.EventBus/{name}"
         method = self.channel.unary_unary(path, type(request).SerializeToString, kind.FromString)
         return await method(request, timeout=timeout)
+
+
+class TopicStage(Stage):
+    """Has the topic ``t`` with one partition, and runs each story with a new client."""
+
+    def __init__(self, level: int = LATEST) -> None:
+        super().__init__(level=level)
+        self.admin = self.program("admin")
+        self.do(lambda bus: bus.create_topic("t", partitions=1))
+
+    def spawn(self, story, process):
+        """Start ``story(bus)`` in a simulated process, and return its task."""
+
+        async def main():
+            async with process.client(OPTIONS) as bus:
+                return await story(bus)
+
+        return process.loop.create_task(main())
+
+    def do(self, story):
+        """Run ``story(bus)`` to its end, and return its result."""
+        return self.until(self.spawn(story, self.admin), 90)

@@ -20,7 +20,7 @@ class Zoned(Front):
         return replace(super().settings(node_id), zone=node_id)
 
 
-class Scene:
+class ZonedBrokers:
     """Holds three brokers, and notes which of them is asked for each replay."""
 
     def __init__(self, monkeypatch, level=LATEST):

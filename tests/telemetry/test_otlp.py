@@ -17,7 +17,7 @@ from holdfast.rpc.telemetry import export
 from holdfast.rpc.telemetry.gauges import GAUGES, GroupsMoment, TopicsMoment
 from holdfast.rpc.telemetry.otlp import Sender
 
-from .test_page import NOW
+from .kit import NOW
 
 
 def sent(made: export.Telemetry) -> dict[str, Any]:

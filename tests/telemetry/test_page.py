@@ -13,16 +13,11 @@ from opentelemetry.sdk.resources import Resource
 from holdfast.cluster.delivery import events as delivery
 from holdfast.errors import UnavailableError
 from holdfast.rpc.node import events as rpc
-from holdfast.rpc.telemetry import export, gauges
-from holdfast.rpc.telemetry.gauges import BrokerGauges, GroupMembers, GroupsMoment, TopicSize, TopicsMoment
+from holdfast.rpc.telemetry import export
+from holdfast.rpc.telemetry.gauges import GroupsMoment, TopicsMoment
 from holdfast.rpc.telemetry.page import Page
 
-NOW = BrokerGauges(
-    is_leader=True, term=4, commit_index=17, applied_index=16, log_end_index=18, pending_proposals=0,
-    inflight_bytes=0, data_bytes=1000, quota_bytes=2000, disk_free_bytes=3000, has_room=True, has_leader=True,
-    groups=GroupsMoment(members=(GroupMembers("billing", 0),), dead=(gauges.DeadLetters("orders.dead", 4),)),
-    topics=TopicsMoment((TopicSize("orders", 100),)),
-)  # fmt: skip
+from .kit import NOW
 
 
 def values(text: str) -> dict[str, float]:

@@ -16,7 +16,7 @@ from holdfast.rpc.telemetry.gauges import GAUGES
 from holdfast.rpc.telemetry.prometheus import Instruments, full_name
 from tests.support.otlp_receiver import receiving
 
-from .test_page import NOW
+from .kit import NOW
 
 ON = Telemetry(enabled=True)
 COLLECTOR = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4317"}

@@ -7,11 +7,11 @@ import pytest
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.partition import fair_flow, rates, tenant_queues
 from holdfast.cluster.group_definition import Ordering
-from tests.support.scheduler_kit import World, defined
+from tests.support.scheduler_kit import ScheduledGroup, defined
 
 
 def world(ordering=Ordering.NONE, **more):
-    return World(defined(ordering, fair_by="tenant", max_unacked=1_000_000, **more))
+    return ScheduledGroup(defined(ordering, fair_by="tenant", max_unacked=1_000_000, **more))
 
 
 def append(world, *tenants, keys=None):

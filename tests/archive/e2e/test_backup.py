@@ -27,13 +27,7 @@ from holdfast.v1 import cluster_pb2
 from tests.support.archiving_broker import KEY, archiving, files, holds_key, running
 from tests.support.brokers import Client
 
-
-async def restored_records(folder, name, **options):
-    """Restore ``folder / "backup"`` below ``folder / name``, and read topic ``t`` from a broker there."""
-    backup.restore(folder / "backup", folder / name / "data", archive=folder / name / "archive", **options)
-    async with running(folder / name / "data") as site:
-        assert not (await site.bus.verify_archive()).damage
-        return await site.records()
+from .kit import restored_records
 
 
 def copies(folder):

@@ -11,7 +11,7 @@ import pytest
 from holdfast.chaos import released
 from tests.support.archiving_broker import archiving
 
-from .test_backup import restored_records
+from .kit import restored_records
 
 PROGRAM = """
 import asyncio, json, sys, holdfast

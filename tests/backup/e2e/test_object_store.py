@@ -23,7 +23,8 @@ from holdfast.errors import ConfigurationError, FailedPreconditionError, Storage
 from holdfast.file_stores.targets import open_target
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
-from tests.backup.e2e.test_backup import running
+
+from .kit import running
 
 
 @pytest.fixture

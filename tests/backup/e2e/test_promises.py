@@ -31,9 +31,10 @@ from holdfast.rpc.process import node_services
 from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.settings import GIB, make
 from holdfast.text.time_text import format_time
-from tests.backup.e2e.test_backup import MIB, Filling, published, restored_state, running
 from tests.support import secure
 from tests.support.brokers import three
+
+from .kit import MIB, Filling, published, restored_state, running
 
 FOREIGN = ("a.part", "log/film.mkv.part", "log/notes.txt", "tables/prices.csv", "points/.DS_Store")
 

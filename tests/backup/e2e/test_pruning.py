@@ -18,7 +18,8 @@ from holdfast.cli.commands import backup as command
 from holdfast.cli.run import run
 from holdfast.errors import StorageError
 from holdfast.file_stores.targets import Directory
-from tests.backup.e2e.test_backup import now, published, restored_state, running
+
+from .kit import now, published, restored_state, running
 
 
 async def take_history(broker, bus, place):

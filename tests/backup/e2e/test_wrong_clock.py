@@ -15,7 +15,7 @@ from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.settings import make
 from tests.support.waiting import eventually
 
-from .test_backup import running
+from .kit import running
 
 # With --secure, a jump of a year would let the certificates expire.
 MONTH = timedelta(days=30)

@@ -13,9 +13,7 @@ from benchmarks.compare import small_client
 from benchmarks.compare.workloads import processes
 from benchmarks.compare.workloads.context import Channel
 
-from .test_workloads import GroupContext, Memory, here
-
-__all__ = ["here"]  # a fixture
+from .memory import GroupContext, Memory
 
 _SAYS = """
 import json, sys

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import selectors
 import socket
-import ssl
 import threading
 from contextlib import ExitStack
 from itertools import pairwise
@@ -13,6 +12,7 @@ from holdfast.rpc.peer.links import Link, Stage
 from holdfast.rpc.peer.opening import Opening
 
 from .nodes import Issue
+from .raw_connections import client_hello
 
 
 class SlowProcessor:
@@ -27,17 +27,6 @@ class SlowProcessor:
 
     def wall_us(self) -> int:
         return 0
-
-
-def client_hello() -> bytes:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    out = ssl.MemoryBIO()
-    try:
-        context.wrap_bio(ssl.MemoryBIO(), out).do_handshake()
-    except ssl.SSLWantReadError:
-        return out.read()
-    raise AssertionError
 
 
 def test_handshakes_of_callers_leave_most_of_the_time_to_others(issue: Issue) -> None:

@@ -19,6 +19,7 @@ from holdfast.rpc.peer.tcp import MAX_PENDING
 from holdfast.v1 import peer_pb2
 
 from .nodes import Node, message, pump
+from .raw_connections import stranger
 
 pytestmark = pytest.mark.usefixtures("links")
 
@@ -118,13 +119,6 @@ def test_wake_ends_a_poll(pair: tuple[Node, Node]) -> None:
     started = time.monotonic()
     assert list(a.transport.poll(30.0)) == []
     assert time.monotonic() - started < 10
-
-
-def stranger(address: tuple[str, int] | None, data: bytes) -> socket.socket:
-    assert address is not None
-    sock = socket.create_connection(address)
-    sock.sendall(data)
-    return sock
 
 
 @pytest.mark.parametrize(

@@ -23,8 +23,7 @@ from holdfast.v1 import errors_pb2, peer_pb2
 
 from .conftest import settings_of
 from .nodes import Issue, Node, pump
-from .test_opening import client_hello
-from .test_tcp import stranger
+from .raw_connections import client_hello, stranger
 
 
 class Unchecked:

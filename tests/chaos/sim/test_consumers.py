@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.consumers import Consumer
-from tests.support.sim_callers import Scene
+from tests.support.sim_callers import CallerStage
 
 
 def test_a_consumer_that_is_asked_to_end_while_it_connects_ends() -> None:
     """It has no subscription to close yet, and no further record arrives that would remind it."""
-    scene = Scene()
+    scene = CallerStage()
     try:
         scene.play(scene.publish())
         consumer = Consumer(scene.front, History(), "c1", "g", ["t"])

@@ -12,7 +12,7 @@ from holdfast.chaos.soak.returns import Return
 from holdfast.chaos.soak.run import Soak
 from holdfast.chaos.soak.watch import Watch
 
-from .test_watch import watch
+from .kit import watch
 
 
 def soak(seen: Watch, published: int = 1000) -> Soak:

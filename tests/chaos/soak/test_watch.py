@@ -7,34 +7,11 @@ from xml.etree import ElementTree
 
 from holdfast.chaos.drills.curves import Mark
 from holdfast.chaos.soak.plot import page, panel
-from holdfast.chaos.soak.probe import NodeSample, own_rss_anon
+from holdfast.chaos.soak.probe import own_rss_anon
 from holdfast.chaos.soak.watch import Watch
 from holdfast.storage.port import Table
 
-
-def watch(growing: str = "") -> Watch:
-    seen = Watch()
-    for t in range(0, 1800, 5):
-        for node in ("n1", "n2", "n3"):
-            rows = {table.value: 1000 for table in Table}
-            if growing in rows:
-                rows[growing] += t
-            counts = {"threads": 16, "descriptors": 40, "metric series": 900}
-            if growing in counts:
-                counts[growing] += counts[growing] * t // 300
-            rss = 80_000_000 + (t * 20_000 if growing == "memory" and node == "n2" else 0)
-            disk = 50_000_000 + (t * 40_000 if growing == "disk" else 0)
-            used = 40_000_000 + (t * 10_000 if growing == "data" else 0)
-            seen.note(
-                float(t),
-                node,
-                NodeSample(rss, disk, used, 10, 1, 100, 100, node == "n1", t * 0.1, rows, counts),
-            )
-        seen.client.append((float(t), 25e6 + (t * 10_000 if growing == "client" else 0)))
-        seen.counts.setdefault("archive files", []).append((t, t // 60 if growing == "files" else 9))
-        seen.published.append((float(t), t * 1000.0))
-    seen.restarted.add("n3")
-    return seen
+from .kit import watch
 
 
 def not_flat(seen: Watch) -> list[str]:

@@ -36,7 +36,7 @@ from tests.support.manual_clock import ManualClock
 
 
 @dataclass
-class World:
+class Certificates:
     """An authority, a broker's certificate, and the folder of a client's."""
 
     authority: Authority
@@ -56,10 +56,10 @@ class World:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> World:
+def world(tmp_path: Path) -> Certificates:
     authority = Authority.create("ours")
     me = authority.issue_client("billing").write(tmp_path / "me")
-    return World(authority, authority.issue_broker("n1"), me, tmp_path)
+    return Certificates(authority, authority.issue_broker("n1"), me, tmp_path)
 
 
 async def refused(cluster: FakeCluster | SimpleNamespace, **given: Any) -> str:
@@ -73,7 +73,7 @@ async def refused(cluster: FakeCluster | SimpleNamespace, **given: Any) -> str:
     return str(caught.value)
 
 
-async def test_a_certificate_or_a_token_tells_who_calls(world: World) -> None:
+async def test_a_certificate_or_a_token_tells_who_calls(world: Certificates) -> None:
     token = tokens.make()
     async with (
         world.certificate_port() as cluster,
@@ -92,7 +92,7 @@ async def test_a_certificate_or_a_token_tells_who_calls(world: World) -> None:
             await holdfast.connect(cluster.endpoints, ca=world.me / "ca.crt", token=tokens.make()).start()
 
 
-async def test_the_wrong_port(world: World) -> None:
+async def test_the_wrong_port(world: Certificates) -> None:
     token = {"ca": world.me / "ca.crt", "token": tokens.make()}
     async with world.token_port() as cluster:
         port = int(cluster.endpoints[0].rpartition(":")[2])
@@ -117,7 +117,7 @@ async def test_the_wrong_port(world: World) -> None:
             assert f":{port + above}" in said
 
 
-async def test_the_port_between_brokers(world: World) -> None:
+async def test_the_port_between_brokers(world: Certificates) -> None:
     folder = world.broker.write(world.folder / "broker")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=folder / "ca.crt")
     context.load_cert_chain(folder / "tls.crt", folder / "tls.key")
@@ -135,7 +135,7 @@ async def test_the_port_between_brokers(world: World) -> None:
             writer.transport.abort()
 
 
-async def test_a_client_certificate_that_the_broker_refuses(world: World) -> None:
+async def test_a_client_certificate_that_the_broker_refuses(world: Certificates) -> None:
     async with world.certificate_port() as cluster:
         assert "expired on" in await refused(cluster, **world.client("old", **EXPIRED))
         assert "not valid before" in await refused(cluster, **world.client("early", **EARLY))
@@ -146,7 +146,7 @@ async def test_a_client_certificate_that_the_broker_refuses(world: World) -> Non
         assert "which is self-signed" in await refused(cluster, **alone)
 
 
-async def test_a_broker_certificate_that_the_client_refuses(world: World) -> None:
+async def test_a_broker_certificate_that_the_client_refuses(world: Certificates) -> None:
     theirs = Authority.create("theirs")
     ca = {"ca": world.me / "ca.crt"}
     for issued, expected in (
@@ -162,7 +162,7 @@ async def test_a_broker_certificate_that_the_client_refuses(world: World) -> Non
                 raise TlsError(said)
 
 
-async def test_only_the_name_is_wrong(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_name_is_wrong(world: Certificates, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("holdfast.certificates.authority._OWN_MACHINE", ())
     issued = world.authority.issue_broker("n1", ["bus.example.com"])
     async with FakeCluster(credentials=server_credentials(issued)) as cluster:
@@ -177,7 +177,9 @@ def test_the_words_of_grpcio_1_76_for_a_wrong_name_are_recognised() -> None:
     )
 
 
-async def test_somebody_who_is_away_is_waited_for(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_somebody_who_is_away_is_waited_for(
+    world: Certificates, monkeypatch: pytest.MonkeyPatch
+) -> None:
     failed = BrokerSearch._failed
 
     def run_out_of_time(*arguments: Any) -> None:
@@ -215,7 +217,7 @@ async def test_a_look_at_somebody_silent_ends(monkeypatch: pytest.MonkeyPatch) -
             writer.close()
 
 
-async def test_files_that_cannot_be_used(world: World) -> None:
+async def test_files_that_cannot_be_used(world: Certificates) -> None:
     mine, other = options(world.me), world.client("other")
     (world.folder / "text").write_text("hello")
     (world.folder / "empty").write_text("\n")
@@ -257,7 +259,7 @@ def test_options_that_contradict_each_other(given: dict[str, str]) -> None:
         holdfast.connect("a:1", **given)  # type: ignore[arg-type]
 
 
-def test_a_token_is_shown_to_nobody(world: World) -> None:
+def test_a_token_is_shown_to_nobody(world: Certificates) -> None:
     token = tokens.make()
     given = ClientOptions(ca=world.me / "ca.crt", token=token)
     credentials = Credentials(given)
@@ -265,7 +267,7 @@ def test_a_token_is_shown_to_nobody(world: World) -> None:
         assert token[-20:] not in shown
 
 
-def test_a_certificate_at_the_port_for_tokens(world: World) -> None:
+def test_a_certificate_at_the_port_for_tokens(world: Certificates) -> None:
     error = UnauthenticatedError("anonymous may not publish to t", metadata={"identity": "anonymous"})
     with_certificate = Credentials(ClientOptions(**options(world.me)))
     said = explain_refusal(error, "10.0.0.1:7452", with_certificate)

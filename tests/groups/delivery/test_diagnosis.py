@@ -10,7 +10,7 @@ from holdfast.v1 import bus_pb2
 from holdfast.v1.groups_pb2 import Bottleneck, Diagnosis
 from tests.support.live_kit import GROUP, Client, World, definition
 
-from .test_removed_records import remove
+from .kit import remove
 
 KEY, NONE = bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
 

@@ -22,7 +22,7 @@ class Flow:
     held: bool = False
 
 
-class World:
+class RebalancingGroup:
     """A group whose operations are applied at once when told so."""
 
     def __init__(self) -> None:
@@ -71,7 +71,7 @@ class World:
 
 
 def test_the_first_member_opens_and_owns_everything() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     op = world.change()
     assert op.expected == 5
@@ -83,7 +83,7 @@ def test_the_first_member_opens_and_owns_everything() -> None:
 
 
 def test_what_waits_goes_with_the_next_operation() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.review()
     first = world.collect()
@@ -100,7 +100,7 @@ def test_what_waits_goes_with_the_next_operation() -> None:
 
 
 def test_what_nothing_is_leased_of_moves_at_once() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.change()
     world.join("b")
@@ -110,7 +110,7 @@ def test_what_nothing_is_leased_of_moves_at_once() -> None:
 
 
 def test_a_partition_drains_before_it_moves() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.change()
     for flow in world.flows.values():
@@ -137,7 +137,7 @@ def test_a_partition_drains_before_it_moves() -> None:
 
 def test_a_hand_over_that_is_done_changes_no_other() -> None:
     """Two members give up; when one is done the other is asked for what it was asked for."""
-    world = World()
+    world = RebalancingGroup()
     world.join("a", "b")
     world.change()
     for flow in world.flows.values():
@@ -153,7 +153,7 @@ def test_a_hand_over_that_is_done_changes_no_other() -> None:
 
 
 def test_who_is_asked_in_vain_is_told() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.change()
     for flow in world.flows.values():
@@ -170,7 +170,7 @@ def test_who_is_asked_in_vain_is_told() -> None:
 
 
 def test_what_is_on_its_way_holds_up_its_partition_only() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.change()
     world.concerned = {(1, 3)}
@@ -183,7 +183,7 @@ def test_what_is_on_its_way_holds_up_its_partition_only() -> None:
 
 
 def test_partitions_of_who_is_gone_move_at_once() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a", "b")
     world.change()
     for flow in world.flows.values():
@@ -196,7 +196,7 @@ def test_partitions_of_who_is_gone_move_at_once() -> None:
 
 
 def test_who_is_away_keeps_its_partitions() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a", "b")
     world.change()
     before = world.owners()
@@ -212,7 +212,7 @@ def test_who_is_away_keeps_its_partitions() -> None:
 
 def test_what_is_leased_of_who_is_away_waits_for_its_return() -> None:
     """It cannot be told, and what it holds may be known to itself alone."""
-    world = World()
+    world = RebalancingGroup()
     world.join("a", grace_ms=60_000)
     world.change()
     world.leave("a", orderly=False)
@@ -228,7 +228,7 @@ def test_what_is_leased_of_who_is_away_waits_for_its_return() -> None:
 
 
 def test_moving() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.review()
     world.collect()
@@ -238,7 +238,7 @@ def test_moving() -> None:
 
 
 def test_a_refused_operation_is_worked_out_anew() -> None:
-    world = World()
+    world = RebalancingGroup()
     world.join("a")
     world.review()
     first = world.collect()

@@ -7,7 +7,6 @@ import random
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.erasure.search import Search, hash_key
 from holdfast.records import encode_batch
 from holdfast.storage import erasures, partitions
@@ -15,16 +14,7 @@ from holdfast.v1 import bus_pb2, erasures_pb2, log_pb2
 from tests.support.live_kit import Client, World, definition
 from tests.support.skipping_kit import KEY, KINDS, NONE, SETTLED_BY_ACKS, offsets, skipped
 
-
-def remove(world, *removed):
-    """Remove records. The kit's clients fail if one of them is delivered afterwards, blank or not."""
-    draft, topic_id = RewriteDraft(), world.topics["t"]
-    with world.store.read() as reader:
-        for row in partitions.index_scan(reader, topic_id, 0, 0):
-            draft.remove(reader, row, [at for at in removed if row.base_offset <= at < row.next_offset])
-    world.do(encode_op(draft.op, draft.batches))
-    world.values.update({("t", 0, offset): None for offset in removed})
-    world.leader.touch([(topic_id, 0)])
+from .kit import remove
 
 
 def join(world, credits=1_000, **fields):

@@ -29,23 +29,23 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2, log_pb2
-from tests.support.scheduler_kit import TOPIC, Charge, Op, World, defined, unpack
+from tests.support.scheduler_kit import TOPIC, Charge, Op, ScheduledGroup, defined, unpack
 
 RELEASE = bus_pb2.NACK_KIND_RELEASE
 #: With these options, the first loss makes a record a suspect.
 TWO_ATTEMPTS = {"max_attempts": 2, "dead_letter_topic": "dead"}
 
 
-def keyed(**more: object) -> World:
-    return World(defined(Ordering.KEY, **more))
+def keyed(**more: object) -> ScheduledGroup:
+    return ScheduledGroup(defined(Ordering.KEY, **more))
 
 
-def in_order(**more: object) -> World:
-    return World(defined(Ordering.PARTITION, **more))
+def in_order(**more: object) -> ScheduledGroup:
+    return ScheduledGroup(defined(Ordering.PARTITION, **more))
 
 
-def pooled(**more: object) -> World:
-    return World(defined(Ordering.NONE, **more))
+def pooled(**more: object) -> ScheduledGroup:
+    return ScheduledGroup(defined(Ordering.NONE, **more))
 
 
 def refusal(nacked: Nacked) -> type[Exception] | None:
@@ -927,7 +927,7 @@ def test_further_parts_of_a_large_batch_come_from_the_cache(monkeypatch: pytest.
 
 
 def test_flows_take_turns() -> None:
-    w = World(defined(Ordering.NONE), count=3)
+    w = ScheduledGroup(defined(Ordering.NONE), count=3)
     a = w.member("a")
     for number in range(3):
         for _ in range(3):
@@ -1005,7 +1005,7 @@ def test_each_ordering_has_its_flow() -> None:
 
 
 def test_a_client_of_the_first_protocol_gets_stored_batches_although_the_cache_has_joined_them():
-    world = World(defined(Ordering.KEY))
+    world = ScheduledGroup(defined(Ordering.KEY))
     stored = [world.append(b"k%d" % n) for n in range(4)]
     assert world.offsets(world.member("new", credits=1)) == [0]
     assert world.cache.cached(1, 0, 3).is_joined

@@ -2,8 +2,10 @@
 
 import pytest
 
-from tests.groups.delivery.test_turns import KEY, NONE, Sleeper, group
 from tests.support.live_kit import definition
+from tests.support.skipping_kit import KEY, NONE
+
+from .kit import Sleeper, group
 
 
 def publish(world, count):

@@ -3,63 +3,12 @@
 from __future__ import annotations
 
 import random
-from typing import Any
 
 import pytest
 
-from holdfast.cluster.delivery.membership.hello import Hello
-from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.v1 import bus_pb2
-from tests.support.live_kit import Client, World, definition
+from tests.support.skipping_kit import KEY, NONE
 
-KEY, NONE = bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
-
-
-class Sleeper(Client):
-    """A client that looks for records only when it is woken, as a broker's streams do."""
-
-    woken = True
-    looks = 0
-
-    def join(self, hello: Hello) -> Session:
-        self.woken = True
-        return self.world.leader.join(hello, self.wake, in_turn=True)
-
-    def wake(self) -> None:
-        self.woken = True
-
-    def pump(self) -> bool:
-        session, leader = self.session, self.world.leader
-        if session is None:
-            return False
-        linger = session.holder.linger_until
-        if not self.woken and (linger is None or self.world.now < linger):
-            return False
-        self.woken = False
-        self.looks += 1
-        leader.stop_waiting(session)
-        some = super().pump()
-        if some:
-            self.woken = True
-        elif self.session is not None:
-            leader.wait(session)
-        return some
-
-    def ask(self) -> int:
-        """Look without being woken; how many records that gives."""
-        before = len(self.seen)
-        super().pump()
-        return len(self.seen) - before
-
-
-def group(ordering: int, members: int, **start: Any) -> tuple[World, list[Sleeper]]:
-    world = World({"t": 2})
-    asked = definition(ordering=ordering, ack_timeout_ms=600_000)
-    sleepers = [Sleeper(world, f"m{n}", definition=asked, **start) for n in range(members)]
-    world.run()
-    for each in sleepers:
-        each.looks = 0
-    return world, sleepers
+from .kit import group
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])

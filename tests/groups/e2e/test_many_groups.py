@@ -14,12 +14,11 @@ from holdfast.client.model.groups import GroupDefinition
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.results import Completed
 from holdfast.v1 import log_pb2
+from tests.support.brokers import connect_to
 from tests.support.clocks import SkippingClock, pass_time
 from tests.support.delivery_kit import Node, single
 from tests.support.waiting import eventually
 from tests.support.work import LineCount
-
-from .test_members import client
 
 GROUPS = 2_000
 MEMBERS = 200
@@ -73,7 +72,7 @@ class Rebalances:
 async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens(tmp_path: Path) -> None:
     """Groups without members are no more than rows; members without records are their heartbeats."""
     async with single(tmp_path, SkippingClock()) as node, AsyncExitStack() as stack, asyncio.timeout(60):
-        bus = await stack.enter_async_context(client(node))
+        bus = await stack.enter_async_context(connect_to(node))
         await bus.create_topic("orders", partitions=4)
         definition = GroupDefinition(topics=["orders"], ordering="key")
         at_once = asyncio.Semaphore(64)
@@ -83,7 +82,7 @@ async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens
                 await bus.create_group(f"g{number}", definition)
 
         await asyncio.gather(*(make(number) for number in range(GROUPS)))
-        buses = [await stack.enter_async_context(client(node)) for _ in range(4)]
+        buses = [await stack.enter_async_context(connect_to(node)) for _ in range(4)]
         members = [buses[i % 4].join(f"g{i % 20}") for i in range(MEMBERS)]
         for member in members:
             stack.push_async_callback(member.close)
@@ -102,7 +101,7 @@ async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens
 @pytest.mark.slow
 async def test_a_hundred_members_come_and_go_and_nothing_moves_that_need_not(tmp_path: Path) -> None:
     async with single(tmp_path) as node, AsyncExitStack() as stack, asyncio.timeout(90):
-        bus = await stack.enter_async_context(client(node))
+        bus = await stack.enter_async_context(connect_to(node))
         await bus.create_topic("orders", partitions=PARTITIONS)
         definition = GroupDefinition(topics=["orders"], ordering="partition")
         crowd: dict[str, Membership] = {}

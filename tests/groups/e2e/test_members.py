@@ -31,12 +31,9 @@ from holdfast.errors import (
 )
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.v1 import bus_pb2
+from tests.support.brokers import connect_to
 from tests.support.delivery_kit import PATIENCE, leader_of, single, three
 from tests.support.waiting import eventually
-
-
-def client(node: object) -> holdfast.Client:
-    return holdfast.connect(node.broker.client_address)  # type: ignore[attr-defined]
 
 
 async def fill(bus: holdfast.Client, count: int, keys: int = 4, partitions: int = 2) -> None:
@@ -49,7 +46,7 @@ async def fill(bus: holdfast.Client, count: int, keys: int = 4, partitions: int 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
 async def test_everything_is_handled_once_and_settled(tmp_path: Path, ordering: str) -> None:
     # Who is gone without a word is waited for, longer than this test is.
-    async with single(tmp_path, delivery={"rejoin_ms": 60_000}) as node, client(node) as bus:
+    async with single(tmp_path, delivery={"rejoin_ms": 60_000}) as node, connect_to(node) as bus:
         await fill(bus, 500)
         definition = GroupDefinition(topics=["orders"], ordering=ordering)  # type: ignore[arg-type]
         seen: list[Record] = []
@@ -77,7 +74,7 @@ async def test_what_is_settled_before_it_comes_needs_no_ack_and_outlives_the_lea
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
         follower = next(node for node in nodes if node is not leader)
-        async with client(follower) as bus:
+        async with connect_to(follower) as bus:
             await fill(bus, 500, partitions=1)
             definition = GroupDefinition(topics=["orders"], semantics="at_most_once")
             events: list[object] = []
@@ -104,7 +101,7 @@ async def test_what_is_settled_before_it_comes_needs_no_ack_and_outlives_the_lea
 
 
 async def test_a_failed_record_comes_again_with_its_attempt_and_then_dies(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 20)
         await bus.create_topic("orders.dead")
         definition = GroupDefinition(
@@ -138,7 +135,7 @@ async def test_a_failed_record_comes_again_with_its_attempt_and_then_dies(tmp_pa
 
 
 async def test_two_members_share_a_partition_by_key(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 400, keys=8, partitions=1)
         definition = GroupDefinition(topics=["orders"], ordering="key")
         running: set[bytes | None] = set()
@@ -217,7 +214,7 @@ async def test_acks_and_retries_outlive_the_leader(tmp_path: Path) -> None:
 
 
 async def test_what_is_not_there_or_otherwise_is_said(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await bus.create_topic("orders")
         with pytest.raises(UnknownGroupError):
             await bus.join("nobody").take(1)
@@ -234,7 +231,7 @@ async def test_what_is_not_there_or_otherwise_is_said(tmp_path: Path) -> None:
 
 async def test_what_cannot_be_said_of_a_record_is_refused_at_once(tmp_path: Path) -> None:
     """And to nobody else: brokers end the stream of a member that asks for it."""
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
         week = 7 * 86_400.0
         async with (
@@ -261,7 +258,7 @@ async def test_what_cannot_be_said_of_a_record_is_refused_at_once(tmp_path: Path
 
 
 async def test_of_two_members_with_one_id_the_newer_stays(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 10)
         definition = GroupDefinition(topics=["orders"])
         lost: list[object] = []
@@ -284,7 +281,7 @@ async def _until_it_ends(member: holdfast.Membership) -> None:
 
 @pytest.mark.slow
 async def test_what_a_member_had_begun_when_it_vanished_is_charged(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
         definition = GroupDefinition(topics=["orders"], ordering="key")
         first = bus.join("billing", definition)
@@ -303,7 +300,7 @@ async def test_what_a_member_had_begun_when_it_vanished_is_charged(tmp_path: Pat
 
 
 async def test_what_is_given_back_comes_before_what_was_behind_it(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await bus.create_topic("orders")
         for i in range(30):
             await bus.publish("orders", b"%d" % i)
@@ -323,7 +320,7 @@ async def test_what_is_given_back_comes_before_what_was_behind_it(tmp_path: Path
 
 async def test_who_goes_on_asking_after_the_end_does_not_stop_the_program(tmp_path: Path) -> None:
     """``while not done: await take()``: the task that would set ``done`` gets its turn."""
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1)
         member = bus.join("g", GroupDefinition(topics=["orders"]))
         assert await member.take(1)
@@ -346,7 +343,7 @@ async def test_who_goes_on_asking_after_the_end_does_not_stop_the_program(tmp_pa
 async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """They hear of it at once, and go on with the others."""
     events: list[holdfast.SubscriptionEvent] = []
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         for topic in ("kept", "gone"):
             await bus.create_topic(topic)
             await bus.publish(topic, b"first")
@@ -371,7 +368,7 @@ async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.
 @pytest.mark.slow
 async def test_a_stream_that_ends_without_a_leave_is_broken(tmp_path: Path) -> None:
     """So a killed process looks that a follower passed on, or whose connection was closed for it."""
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
         definition = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY)
         hello = bus_pb2.SubscribeStart(
@@ -397,7 +394,7 @@ async def test_what_became_durable_comes_with_a_delivery(
     """While records are out it waits for one to carry it; when none can come, it is told by itself."""
     patient = partial(DeliverySettings, news_delay=PATIENCE)
     monkeypatch.setattr("holdfast.rpc.runtime.node.DeliverySettings", patient)
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 3, keys=3, partitions=1)
         definition = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY)
         hello = bus_pb2.SubscribeStart(
@@ -450,7 +447,7 @@ async def test_what_became_durable_comes_with_a_delivery(
 
 
 async def test_a_brokers_bounds_are_its_settings(tmp_path: Path) -> None:
-    async with single(tmp_path, delivery={"max_sessions": 1}) as node, client(node) as bus:
+    async with single(tmp_path, delivery={"max_sessions": 1}) as node, connect_to(node) as bus:
         await fill(bus, 1)
         definition = GroupDefinition(topics=["orders"], ordering="key")
         async with asyncio.timeout(PATIENCE), bus.join("billing", definition) as member:
@@ -462,7 +459,7 @@ async def test_a_brokers_bounds_are_its_settings(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_what_a_killed_process_had_begun_is_charged(tmp_path: Path) -> None:
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-c", _CONSUMER, node.broker.client_address, stdout=subprocess.PIPE
@@ -483,7 +480,7 @@ async def test_what_a_killed_process_had_begun_is_charged(tmp_path: Path) -> Non
 @pytest.mark.slow
 async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_path: Path) -> None:
     """Its machine still confirms what is sent to it; nobody but its process can answer a ping."""
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
         definition = GroupDefinition(topics=["orders"], ack_timeout=5.0, retry=Retry(initial=0.01))
         await bus.create_group("billing", definition)
@@ -574,7 +571,7 @@ async def test_without_a_loop_partitions_go_without_what_was_not_begun(tmp_path:
                 return record.partition
         raise AssertionError
 
-    async with single(tmp_path, delivery={"handover_ms": 600_000}) as node, client(node) as bus:
+    async with single(tmp_path, delivery={"handover_ms": 600_000}) as node, connect_to(node) as bus:
         await fill(bus, 40)
         await bus.create_group("billing", GroupDefinition(topics=["orders"]))
         working = asyncio.create_task(asyncio.to_thread(work, node.broker.client_address))
@@ -618,7 +615,7 @@ class _Clock(SystemClock):
 
 async def test_a_clock_that_was_ahead_for_a_moment_puts_no_retry_off(tmp_path: Path) -> None:
     clock = _Clock()
-    async with single(tmp_path, clock) as node, client(node) as bus:
+    async with single(tmp_path, clock) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
         clock.skew_us = 3_600_000_000
         bus.send("orders", b"stamped an hour ahead")
@@ -642,7 +639,7 @@ async def test_a_clock_that_was_ahead_for_a_moment_puts_no_retry_off(tmp_path: P
 async def test_a_program_may_gather_more_than_is_fetched_ahead(tmp_path: Path) -> None:
     """It settles nothing before it has them all."""
     size, count = 100_000, 12
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await bus.create_topic("large")
         for _ in range(count):
             await bus.publish("large", bytes(size))
@@ -667,7 +664,7 @@ async def test_a_record_handled_after_its_lease_had_ended_is_not_handled_again(
     definition = GroupDefinition(
         topics=["orders"], ordering=ordering, retry=Retry(initial=0.3, maximum=0.3, jitter=0.0), max_lease=0.1
     )
-    async with single(tmp_path) as node, client(node) as bus:
+    async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
         async with asyncio.timeout(PATIENCE), bus.join("billing", definition) as member:
             (record,) = await member.take(1)

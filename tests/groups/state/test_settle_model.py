@@ -101,7 +101,7 @@ class Flow:
 
 
 @dataclass
-class World:
+class GroupModel:
     ends: dict[tuple[int, int], int]
     flows: dict[tuple[str, int, int], Flow]
     definitions: dict[str, Definition]
@@ -223,7 +223,7 @@ class Comparison(RuleBasedStateMachine):
     def begin(self) -> None:
         start(self.replica)
         definitions = {"g": check(limited(3)), "h": check(unlimited())}
-        self.world = World({(1, 0): 0, (1, 1): 0, (2, 0): 0}, {}, definitions)
+        self.world = GroupModel({(1, 0): 0, (1, 1): 0, (2, 0): 0}, {}, definitions)
         for topic, partition in self.world.ends:
             self.grow(topic, partition, 64)
 

@@ -10,7 +10,7 @@ import holdfast
 from holdfast import NewRecord
 from holdfast.v1 import bus_pb2
 
-from .test_batcher_model import World
+from .batcher_model import BatcherModel
 
 
 @pytest.mark.parametrize("count", [6, 600])
@@ -43,14 +43,14 @@ def publish(world, count):
 
 
 async def test_a_burst_is_one_request():
-    world = World(asyncio.get_running_loop(), 5, 1 << 20, 6)
+    world = BatcherModel(asyncio.get_running_loop(), 5, 1 << 20, 6)
     assert publish(world, 600) == [6]
     world.check()
 
 
 @pytest.mark.parametrize("partitions", [6, 1000])
 async def test_steady_traffic_fills_batches_and_a_later_burst_spreads_again(partitions):
-    world = World(asyncio.get_running_loop(), 5, 1 << 20, partitions)
+    world = BatcherModel(asyncio.get_running_loop(), 5, 1 << 20, partitions)
     windows = [publish(world, 100) for _ in range(30)]
     assert windows[-10:] == [[1]] * 10
     world.topic.cool_down(10.0)

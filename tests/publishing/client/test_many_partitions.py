@@ -16,11 +16,11 @@ from holdfast.client.publishing.batches import Delivery
 from holdfast.records import decode_batch, partition_for
 from holdfast.v1 import bus_pb2
 
-from .test_batcher_model import ACTIONS, World, play
+from .batcher_model import ACTIONS, BatcherModel, play
 
 
 def world_of(partitions, batch_bytes=1 << 20, in_flight=5):
-    return World(asyncio.get_running_loop(), in_flight, batch_bytes, partitions)
+    return BatcherModel(asyncio.get_running_loop(), in_flight, batch_bytes, partitions)
 
 
 @pytest.mark.parametrize("sequence", [0, 127, 128, (1 << 14) - 1, 1 << 14, (1 << 21) - 1, 1 << 21, 1 << 62])
@@ -125,7 +125,7 @@ async def test_no_more_requests_are_in_flight_than_allowed():
 @given(actions=st.lists(ACTIONS, max_size=40), in_flight=st.integers(1, 8))
 def test_faults_between_the_requests_of_one_call_lose_and_repeat_nothing(actions, in_flight):
     with closing(asyncio.new_event_loop()) as loop, patch.object(batcher, "_MAX_REQUEST_BATCHES", 1):
-        world = World(loop, in_flight, 1 << 16)
+        world = BatcherModel(loop, in_flight, 1 << 16)
         play(world, actions)
         world.cut()
         world.run_down()

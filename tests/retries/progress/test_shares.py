@@ -8,12 +8,7 @@ import pytest
 
 from holdfast import Breaker, Record, Retry, RetryLater, subscriber
 from holdfast.testing import TestBus
-
-
-async def publish(bus: TestBus, value: bytes, records: int, keys: int = 0) -> None:
-    async with bus.transaction() as transaction:
-        for number in range(records):
-            transaction.publish("t", value, value + b"%d" % (number % (keys or records)))
+from tests.support.testbus import publish_at_once
 
 
 @pytest.mark.slow
@@ -48,9 +43,10 @@ async def test_each_kind_gets_its_part(slots: int, bad: int, keys: int, options:
     async with TestBus() as bus:
         handle = many if "batch" in options else one
         bus.subscriber("t", group="g", concurrency=slots, **{"ordering": "key", **options})(handle)
-        await publish(bus, b"bad", bad)
+        await publish_at_once(bus, bad, bad, b"bad", prefix=b"bad")
         await bus.advance(15)
-        await publish(bus, b"good", 160 * slots * options.get("batch", 1), keys)
+        good = 160 * slots * options.get("batch", 1)
+        await publish_at_once(bus, good, keys or good, b"good", prefix=b"good")
         await bus.advance(20)
         spent.update(dict.fromkeys(spent, 0.0))
         await bus.advance(140)
@@ -68,9 +64,9 @@ async def test_the_trial_of_a_breaker_is_a_first_attempt() -> None:
             if record.value == b"bad":
                 raise RetryLater
 
-        await publish(bus, b"bad", 5)
+        await publish_at_once(bus, 5, 5, b"bad", prefix=b"bad")
         await bus.advance(45)
-        await publish(bus, b"good", 20)
+        await publish_at_once(bus, 20, 20, b"good", prefix=b"good")
         await bus.advance(6)
         assert sum(record.value == b"good" for record in bus.calls("g")) == 20
 
@@ -103,8 +99,8 @@ async def test_a_record_that_kills_is_the_only_dead_letter(attempts: int) -> Non
         await bus.clock.sleep(1)
 
     async with TestBus() as bus:
-        await publish(bus, b"kills", 1)
-        await publish(bus, b"good", 12)
+        await publish_at_once(bus, 1, 1, b"kills", prefix=b"kills")
+        await publish_at_once(bus, 12, 12, b"good", prefix=b"good")
         for _ in range(attempts + 3):
             bus.include(handle)
             await bus.advance(30)

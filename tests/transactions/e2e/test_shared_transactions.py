@@ -17,8 +17,7 @@ from holdfast.rpc.services.publish.transact import MAX_SHARED
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import EventBus
-from tests.support.brokers import error_of, single, three
-from tests.transactions.e2e.test_transact import leader_first
+from tests.support.brokers import error_of, leader_first, single, three
 
 
 @pytest.fixture

@@ -16,8 +16,8 @@ from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain
 from holdfast.errors import AlreadySettledError, TransactionRefusedError
 from holdfast.rpc.process.broker import Broker
 from holdfast.storage import topics
-from holdfast.v1 import bus_pb2, cluster_pb2, log_pb2, records_pb2
-from tests.support.brokers import Client, error_of, single, three
+from holdfast.v1 import bus_pb2, log_pb2, records_pb2
+from tests.support.brokers import Client, error_of, leader_first, single, three
 from tests.support.waiting import eventually
 
 DEATH = Death(
@@ -30,13 +30,6 @@ DEATH = Death(
     first_failed_us=6,
     errors=((7, "db down"),),
 )
-
-
-async def leader_first(clients: list[Client]) -> list[int]:
-    """Numbers of the brokers, the leader's first."""
-    status = await clients[0].cluster.GetStatus(cluster_pb2.GetStatusRequest(), timeout=10)
-    leader = int(status.leader_id[1]) - 1
-    return [leader, *(n for n in range(3) if n != leader)]
 
 
 def request(number: int, value: bytes, *offsets: int) -> bus_pb2.TransactRequest:

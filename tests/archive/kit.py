@@ -1,0 +1,111 @@
+"""Runs simulated clusters that archive their records."""
+
+from __future__ import annotations
+
+from holdfast.cluster.archive.ownership import MARKER
+from holdfast.cluster.archive.planning import Sizes
+from holdfast.cluster.levels import LATEST
+from holdfast.operations.archive import of_archive
+from holdfast.records import decode_batch
+from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.engine import Archive
+from holdfast.storage import archive, partitions
+from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
+from tests.support.archive_kit import source
+from tests.support.sim_quota import ENGINE, MIB, play
+from tests.support.sim_stage import Stage
+
+VALUES = [b"%d" % n for n in range(12)]
+
+
+class Cluster(Stage):
+    """Has a topic ``t``. ``places`` holds a bucket for each location, and for brokers that see another."""
+
+    def __init__(self, seed=1, level=LATEST, nodes=3):
+        super().__init__(seed, level, nodes, engine=ENGINE)
+        self.attach(MemoryBucket())
+        self.client(lambda bus: bus.create_topic("t", partitions=1))
+
+    def attach(self, bucket):
+        self.bucket = bucket
+        self.places = {"/archive": self.bucket}
+        for name, process in self.front.processes.items():
+            own = process.services.node[Archive]
+            own._open_bucket = lambda url, name=name: self.places.get(name) or self.places[url]
+            own.cleaner._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
+            own.cleaner.late_upload_s = 2.0
+
+    @property
+    def leader(self):
+        return self.front.processes[self.sim.elect().node_id].services.node
+
+    def client(self, story):
+        return play(self, story)
+
+    def at_leader(self, work):
+        return self.run(work, self.front.processes[self.sim.elect().node_id])
+
+    def set(self, url="/archive"):
+        self.at_leader(self.leader.submit(self.at_leader(self.leader[Archive].prepare(url)), 5, None))
+        self.sim.run_for(0.1)  # The leader leaves its first trace.
+
+    def limit(self, **limits):
+        self.at_leader(self.leader.submit(log_pb2.Op(update_topic={"name": "t", "limits": limits}), 5, None))
+
+    def publish(self, values=VALUES):
+        async def story(bus):
+            for value in values:
+                await bus.publish("t", value)
+
+        self.client(story)
+
+    def begin(self):
+        self.publish()
+        self.set()
+        self.limit(archive_after_ms=1)
+
+    def objects(self):
+        return [name for name in self.bucket.objects if not name.startswith(MARKER)]
+
+    def local(self):
+        return max(node.store.writer().count(Table.INDEX) for node in self.sim.running)
+
+    def wait(self, condition):
+        assert self.sim.run_until(condition, 30), self.leader[Archive].problem
+
+    def archived(self):
+        """Wait until nothing is local, and return the values in the archive."""
+        self.wait(lambda: not self.local())
+        self.sim.run_for(0.1)
+        with self.leader.store.read() as reader:
+            r = archive.with_chunks(reader, source(self.leader.store, self.bucket.objects))
+            return [
+                value for row in partitions.index_scan(r, 1, 0, 0) for value in decode_batch(row.data).values
+            ]
+
+
+class Original(Cluster):
+    def attach(self, bucket):
+        super().attach(bucket)
+        for process in self.front.processes.values():
+            process.archive.twins.interval_s = 1.0
+
+    def knows_twin(self):
+        return any("twin" in each.title for each in of_archive(self.client(lambda bus: bus.archive_status())))
+
+    def take_over(self):
+        self.client(lambda bus: bus.set_archive("/archive", take_over=True))
+
+    def unknown(self):
+        return self.client(lambda bus: bus.unknown_archive_objects())
+
+    def delete(self, names):
+        self.client(lambda bus: bus.delete_unknown_archive_objects(names))
+
+
+def archiving(level=LATEST, nodes=1):
+    cluster = Original(level=level, nodes=nodes)
+    cluster.begin()
+    cluster.archived()
+    return cluster
