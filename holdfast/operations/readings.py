@@ -106,6 +106,13 @@ RULES = {
         "",
         min,
     ),
+    "backup_stopped": _Rule(
+        lambda seconds: seconds > 26 * 3600,
+        "The last backup was stored {time} ago",
+        "Run `holdfast backup` at least daily. If a job does so, its log says why it fails.",
+        "",
+        min,
+    ),
 }
 
 

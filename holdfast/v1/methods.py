@@ -101,6 +101,7 @@ class Monitoring:
     GetSummary = Method[monitoring_pb2.GetSummaryRequest, monitoring_pb2.GetSummaryResponse]("/holdfast.v1.Monitoring/GetSummary", monitoring_pb2.GetSummaryResponse)
     ListStuckRecords = Method[monitoring_pb2.ListStuckRecordsRequest, monitoring_pb2.ListStuckRecordsResponse]("/holdfast.v1.Monitoring/ListStuckRecords", monitoring_pb2.ListStuckRecordsResponse)
     ReportOutbox = Method[monitoring_pb2.ReportOutboxRequest, monitoring_pb2.ReportOutboxResponse]("/holdfast.v1.Monitoring/ReportOutbox", monitoring_pb2.ReportOutboxResponse)
+    ReportBackup = Method[monitoring_pb2.ReportBackupRequest, monitoring_pb2.ReportBackupResponse]("/holdfast.v1.Monitoring/ReportBackup", monitoring_pb2.ReportBackupResponse)
 
 
 class Quotas:

@@ -36,6 +36,14 @@ class ReportOutboxResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class ReportBackupRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ReportBackupResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class GetActivityRequest(_message.Message):
     __slots__ = ("after_us",)
     AFTER_US_FIELD_NUMBER: _ClassVar[int]

@@ -54,6 +54,11 @@ class MonitoringStub(object):
                 request_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.FromString,
                 _registered_method=True)
+        self.ReportBackup = channel.unary_unary(
+                '/holdfast.v1.Monitoring/ReportBackup',
+                request_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportBackupRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportBackupResponse.FromString,
+                _registered_method=True)
 
 
 class MonitoringServicer(object):
@@ -88,6 +93,13 @@ class MonitoringServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportBackup(self, request, context):
+        """Tells this broker that a backup has just been stored. The broker remembers the time until it restarts.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitoringServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -110,6 +122,11 @@ def add_MonitoringServicer_to_server(servicer, server):
                     servicer.ReportOutbox,
                     request_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.SerializeToString,
+            ),
+            'ReportBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportBackup,
+                    request_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportBackupRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportBackupResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -220,6 +237,33 @@ class Monitoring(object):
             '/holdfast.v1.Monitoring/ReportOutbox',
             holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxRequest.SerializeToString,
             holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Monitoring/ReportBackup',
+            holdfast_dot_v1_dot_monitoring__pb2.ReportBackupRequest.SerializeToString,
+            holdfast_dot_v1_dot_monitoring__pb2.ReportBackupResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -55,8 +55,8 @@ class CallerCertificates:
         return found
 
     def in_use(self) -> Iterator[tuple[str, float]]:
-        """Yield the identity and the remaining seconds of each valid certificate that a client uses."""
-        for shown, at in self._used_at.items():
+        """Yield the identity and the remaining seconds of each certificate in use. Any thread may call it."""
+        for shown, at in self._used_at.copy().items():
             if (until := shown.certificate.until) and self._clock.monotonic() - at < _IN_USE_S:
                 yield shown.identity, max(0, until.timestamp() - self._clock.wall_us() / 1e6)
 

@@ -439,6 +439,8 @@ class Broker:
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
                     outboxes=services[ActivityService].outboxes.recent,
+                    noted=services[ActivityService].readings.noted,
+                    certificates=self._certificate_lifetimes,
                     archive_problem=lambda: (
                         node[Archive].problem or node[Archive].twins.problem or node[Archive].read_problem
                     ),
@@ -474,6 +476,13 @@ class Broker:
         for identity, seconds in self._certified.in_use() if self._certified else ():
             if identity == CALLER.get().identity or services.node.policy.may(ADMINISTER):
                 yield "client_certificate", identity, seconds
+
+    def _certificate_lifetimes(self) -> Iterator[tuple[str, float]]:
+        if self._certificates is not None:
+            yield "broker", self._certificates.expires_at.timestamp() - self._clock.wall_us() / 1e6
+        # The page of metrics needs no credentials, so it names no identity.
+        if self._certified and (remaining := [seconds for _, seconds in self._certified.in_use()]):
+            yield "client", min(remaining)
 
     def reload_certificates(self) -> None:
         """Read the TLS files now, and log the result. Any thread may call this."""

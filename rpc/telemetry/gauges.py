@@ -140,6 +140,7 @@ class BrokerGauges:
     publish_room: float = 1.0
     publishes_waiting: int = 0
     voters: int = 1
+    votes: bool = True
     subscriptions: int = 0
     status_waiting: int = 0
     spent_turns: int = 0
@@ -152,6 +153,9 @@ class BrokerGauges:
     archive_cache: int = 0
     archive_damaged: int = 0
     outboxes: Collection[monitoring_pb2.OutboxReport] = ()
+    relays: Collection[tuple[str, float]] = ()
+    backups: Collection[float] = ()
+    certificates: Collection[tuple[str, float]] = ()
 
 
 #: Holds the values of a series' labels, and the value of the series.
@@ -289,6 +293,7 @@ GAUGES = (
         "Number of voting brokers, as this broker knows it",
         lambda g: g.voters,
     ),
+    _one("holdfast.voter", "{state}", "Whether this broker votes (1) or not (0)", lambda g: g.votes),
     _one(
         "holdfast.proposals.pending",
         "{op}",
@@ -530,6 +535,27 @@ GAUGES = (
         "Age of a topic's oldest unpublished row in an outbox, as a relay has reported it to this broker",
         ("table", "topic"),
         lambda g: [((each.table, each.topic), each.age_seconds) for each in g.outboxes],
+    ),
+    Gauge(
+        "holdfast.outbox.unread",
+        "s",
+        "Time since a relay last told this broker that it reads an outbox. The series ends after a day",
+        ("table",),
+        lambda g: [((table,), age) for table, age in g.relays],
+    ),
+    Gauge(
+        "holdfast.backup.last_timestamp",
+        "s",
+        "Unix time at which a backup was last stored. The series ends after a week, or with a restart",
+        (),
+        lambda g: [((), at) for at in g.backups],
+    ),
+    Gauge(
+        "holdfast.certificate.remaining",
+        "s",
+        "Time until the certificate of this broker expires, or the first of those that its clients use",
+        ("holder",),
+        lambda g: [((holder,), seconds) for holder, seconds in g.certificates],
     ),
     _of_replays("done", "{record}", "Records that a named replay has settled", lambda r: r.done),
     _of_replays(

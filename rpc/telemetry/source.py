@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -74,7 +74,11 @@ class GaugeSource:
         waiting_erasures: Callable[[], int] = int,
         archive_damaged: Callable[[], int] = int,
         outboxes: Callable[[], Collection[monitoring_pb2.OutboxReport]] = tuple,
+        noted: Callable[[str], Collection[tuple[str, float, float]]] = lambda _: (),
+        certificates: Callable[[], Iterable[tuple[str, float]]] = tuple,
     ) -> None:
+        self._noted = noted
+        self._certificates = certificates
         self._archive_cache = archive_cache
         self._archive_damaged = archive_damaged
         self._archive_problem = archive_problem
@@ -119,6 +123,9 @@ class GaugeSource:
                     named_replays=_named_replays(self._store) if gauges.is_leader else (),
                     waiting_routes=self._waiting_routes(),
                     outboxes=self._outboxes(),
+                    relays=[(table, age) for table, _, age in self._noted("relay_missing")],
+                    backups=[at for _, at, _ in self._noted("backup_stopped")],
+                    certificates=tuple(self._certificates()),
                     clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
                 )
                 self._read_at = now
@@ -181,6 +188,7 @@ def read_gauges(
         publish_room=1.0 if shedder is None else shedder.room,
         publishes_waiting=0 if shedder is None else shedder.waiting,
         voters=len(now.configuration.voters) if now.configuration else 1,
+        votes=not now.configuration or now.node_id in now.configuration.voters,
     )
 
 

@@ -21,8 +21,8 @@ from holdfast.client.transport.endpoint import Endpoint
 from holdfast.common.runs import runs_of
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
 from holdfast.file_stores.port import Target
-from holdfast.v1 import cluster_pb2
-from holdfast.v1.methods import Cluster
+from holdfast.v1 import cluster_pb2, monitoring_pb2
+from holdfast.v1.methods import Cluster, Monitoring
 
 logger = logging.getLogger("holdfast.backup.taking")
 
@@ -87,7 +87,16 @@ class Taking:
             for number, name in damaged.items():
                 outcome = "was replaced" if number in catalog.objects else "stays; only older points need it"
                 logger.warning("the damaged file %s of the backup %s", name, outcome)
-            return await asyncio.to_thread(self._finish, catalog, point)
+            point = await asyncio.to_thread(self._finish, catalog, point)
+        await asyncio.gather(*map(self._report_stored, self._connection.endpoints))
+        return point
+
+    async def _report_stored(self, endpoint: Endpoint) -> None:
+        """Tell a broker of the backup. One that is down or runs an older release does not fail the backup."""
+        try:
+            await endpoint.unary(Monitoring.ReportBackup, monitoring_pb2.ReportBackupRequest(), _ASK_S)
+        except (grpc.aio.AioRpcError, grpc.aio.UsageError) as error:
+            logger.info("%s was not told of the backup: %r", endpoint.address, error)
 
     # -- what is there ---------------------------------------------------------
 

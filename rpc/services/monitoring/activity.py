@@ -16,7 +16,7 @@ from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.access.rules import Free
+from holdfast.rpc.access.rules import Free, administer
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
@@ -125,6 +125,12 @@ class ActivityService(Service):
         else:
             self.readings.note("relay_missing", request.table[:MAX_NAME])
         return pb.ReportOutboxResponse()
+
+    @call("Monitoring/ReportBackup", administer)
+    async def report_backup(self, request: pb.ReportBackupRequest, timeout: float) -> pb.ReportBackupResponse:
+        """Note the time of a backup. Only the client knows whether it could store what a broker has sent."""
+        self.readings.note("backup_stopped", "cluster", self._clock.wall_us() / 1e6)
+        return pb.ReportBackupResponse()
 
     @call("Monitoring/GetSummary", Free.SERVICE)
     async def get_summary(self, request: pb.GetSummaryRequest, timeout: float) -> pb.GetSummaryResponse:

@@ -22,7 +22,8 @@ _MINUTES = 5
 #: A share of fewer deliveries says little.
 _FEW_DELIVERIES = 20
 _JUMP_S = 0.5
-_JUMP_KEPT_S = 900
+#: An observation counts for a day, unless it is named here.
+_KEPT_S = {"clock_jump": 900, "backup_stopped": 7 * _DAY_S}
 _MAX_NOTES = 10_000
 
 
@@ -58,6 +59,15 @@ class Readings:
         self._notes[name, subject] = value, self._clock.monotonic()
         if len(self._notes) > _MAX_NOTES:
             del self._notes[next(iter(self._notes))]
+
+    def noted(self, name: str) -> list[tuple[str, float, float]]:
+        """Return the subject, value and age of each observation that still counts. Any thread may call it."""
+        now = self._clock.monotonic()
+        return [
+            (subject, value, now - at)
+            for (kind, subject), (value, at) in self._notes.copy().items()
+            if kind == name and now - at < _KEPT_S.get(name, _DAY_S)
+        ]
 
     def look(self) -> None:
         """Note a jump of the wall clock, and routes that have missed records since the last look."""
@@ -95,17 +105,14 @@ class Readings:
                 yield "failed_attempts", subject, count / max(counts["delivered", subject], _FEW_DELIVERIES)
 
     def _of_notes(self) -> Iterator[Reading]:
+        yield from (("clock_jump", subject, jump) for subject, jump, _ in self.noted("clock_jump"))
         # These subjects belong to no single topic or group.
-        sees_all = self._node.policy.may(Need("consume", "topic", "*"))
-        for (name, subject), (value, at) in self._notes.items():
-            age = self._clock.monotonic() - at
-            if name == "clock_jump" and age < _JUMP_KEPT_S:
-                yield name, subject, value
-            elif sees_all and age < _DAY_S:
-                if name == "relay_missing":
-                    yield name, subject, age
-                elif name == "route_missed" and subject in (self._missed or ()):
-                    yield name, subject, value
+        if self._node.policy.may(Need("consume", "topic", "*")):
+            for name in ("relay_missing", "backup_stopped"):
+                yield from ((name, subject, age) for subject, _, age in self.noted(name))
+            for route, count, _ in self.noted("route_missed"):
+                if route in (self._missed or ()):
+                    yield "route_missed", route, count
 
     def _of_topics(self) -> list[Reading]:
         now_us = self._node.bridge.stamp_us()

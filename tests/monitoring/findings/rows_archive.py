@@ -1,10 +1,13 @@
-"""The rows about the archive."""
+"""The rows about the archive and backups."""
+
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast import GroupDefinition, Nack, Retry
+from holdfast.backup_format.catalog import Catalog
 from holdfast.cluster.archive.ownership import trace_name
-from holdfast.errors import DeadlineExceededError, UnavailableError
+from holdfast.errors import DeadlineExceededError, StorageFullError, UnavailableError
 from holdfast.file_stores.targets import Directory
 from tests.support.waiting import eventually
 
@@ -118,6 +121,20 @@ async def the_trace_of_a_copy(scene):
     await scene.start("n1")
     yield
     await scene.run(f"holdfast archive set {folder} --take-over --yes")
+
+
+@row("backup_stopped")
+async def a_backup_whose_target_is_full(scene):
+    """The broker sends the second backup whole, so only the client knows that it has failed."""
+    bus = await scene.begin()
+    await bus.backup(scene.folder / "backups")
+    scene.skip(27 * 3600)
+    scene.patch.setattr(Catalog, "add", Mock(side_effect=StorageFullError("no space")))
+    with pytest.raises(StorageFullError):
+        await bus.backup(scene.folder / "backups")
+    yield
+    scene.patch.undo()
+    await bus.backup(scene.folder / "backups")
 
 
 @row("archive_inherited", status=1)

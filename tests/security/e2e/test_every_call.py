@@ -134,6 +134,7 @@ CALLS: dict[str, Call] = {
     "Groups/SeekGroup": Call(groups_pb2.SeekGroupRequest(name="g", topic="in"), ("manage g",)),
     "Groups/DeleteGroup": Call(groups_pb2.DeleteGroupRequest(name="none"), ("manage none",)),
     "Monitoring/GetActivity": Call(monitoring_pb2.GetActivityRequest(), free="known"),
+    "Monitoring/ReportBackup": Call(monitoring_pb2.ReportBackupRequest(), ADMINISTER),
     "Monitoring/ReportOutbox": Call(monitoring_pb2.ReportOutboxRequest(topic="in"), ("publish in",)),
     "Monitoring/GetSummary": Call(monitoring_pb2.GetSummaryRequest(), free="everybody"),
     "Monitoring/ListStuckRecords": Call(monitoring_pb2.ListStuckRecordsRequest(group="g"), ("consume g",)),
