@@ -14,6 +14,7 @@ from typing import Any, Generic, TypeVar
 import grpc
 
 from holdfast.client.model.types import Batch
+from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.stored import ReplayMessage
@@ -33,7 +34,7 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A replay that does not follow has something to say all the time.
+#: A replay that does not follow always has records to send, so a silence of this length is a failure.
 _SILENCE_SECONDS = 5.0
 #: A replay that follows checks for a new history after this long without a message. Its broker may be left
 #: over from the old history, and would stay silent for ever.
@@ -65,6 +66,22 @@ class Heard:
     reconnected: bool
 
 
+@dataclass(slots=True)
+class _Attempt:
+    """Describes one call of a replay at one broker.
+
+    Attributes:
+        promoted: a standby was promoted since the replay last read.
+        history_id: the client's history when the call began; ``history_changes`` is its count of changes.
+    """
+
+    endpoint: Endpoint
+    answered: bool = False
+    promoted: bool = False
+    history_id: bytes = b""
+    history_changes: int = 0
+
+
 class ResumingReplay(ABC, Generic[_Request]):
     """Retries the call of one replay. Subclasses track how far the replay has come.
 
@@ -85,6 +102,9 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._archive_warnings = LogLimit(1)
         self._begun = False
         self._caught_up = False
+        self._deadline = 0.0
+        #: The last error that a broker sent. It explains a timeout better than a failed connection does.
+        self._broker_error: HoldfastError | None = None
         #: The replay belongs to the history of this moment, because its bounds may be offsets.
         self._history_changes = connection.history.changes
         #: The history of the last broker that has answered.
@@ -114,48 +134,18 @@ class ResumingReplay(ABC, Generic[_Request]):
         """
         loop, connection = asyncio.get_running_loop(), self._connection
         backoff = connection.backoff()
-        deadline = loop.time() + self._timeout
+        self._extend_deadline()
         endpoint = await connection.near.find() or connection.any()
-        # What a broker said tells more than that another one is down.
-        said: HoldfastError | None = None
         while True:
+            attempt = _Attempt(endpoint)
             call = nearer = watch = None
-            answered = promoted = False
             try:
-                promoted = self._check_history()
-                if self._begun or not endpoint.verified:
-                    await connection.verify(endpoint)
-                request = self._resumed() if self._begun else self._request
-                if promoted:
-                    # Only a broker that has caught up with its leader knows where the histories part.
-                    request.history, request.linearizable = self._history_id, True
-                    self._name_reached(request)
-                request.log_version = b"" if promoted else self._log_version
-                history_id, changes = connection.history.id, connection.history.changes
-                call = endpoint.replay(request)
+                call = endpoint.replay(await self._prepare(attempt))
                 if self._follow:
                     watch = loop.create_task(self._cancel_if_frozen(endpoint, call))
                 while (response := await self._read(call)) is not None:
-                    if response.rest.unconfirmed and not self._begun and endpoint is connection.near.known():
-                        raise NoLeaderError(f"the near broker {endpoint.address} reaches no leader")
-                    reconnected = self._begun and not answered
-                    said = None
-                    backoff.reset()
-                    connection.answered(endpoint)
-                    if not self._begun:
-                        if not connection.history.id:
-                            # The client connected before the cluster was founded.
-                            await connection.verify(endpoint)
-                        self._begin(response, endpoint.address)
-                        self._begun = True
-                        if response.rest.missed:
-                            (on_missed or self._warn_of_missed)(response.rest.missed)
-                    if not answered:
-                        connection.near.note_reading(endpoint)
-                        self._history_id, self._history_changes = history_id or connection.history.id, changes
-                    if promoted or response.rest.log_version:
-                        self._log_version = response.rest.log_version
-                    answered = True
+                    reconnected = self._begun and not attempt.answered
+                    await self._accept(attempt, response, backoff, on_missed or self._warn_of_missed)
                     yield Heard(reconnected)
                     for batch in self._take(response):
                         yield batch
@@ -164,12 +154,12 @@ class ResumingReplay(ABC, Generic[_Request]):
                         yield CaughtUp()
                     if (nearer := connection.near.known()) not in (None, endpoint):
                         break
-                if response is not None and nearer is not None:
-                    endpoint, deadline = nearer, loop.time() + self._timeout
-                    continue
-                if not self._caught_up or (self._follow and not self._request.HasField("end")):
-                    raise UnavailableError(f"broker {endpoint.address} ended the replay early")
-                return
+                if response is None or nearer is None:
+                    self._check_complete(endpoint)
+                    return
+                endpoint = nearer
+                self._extend_deadline()
+                continue
             except grpc.aio.AioRpcError as failure:
                 error = await endpoint.explain(failure, call)
             except grpc.aio.UsageError:
@@ -183,29 +173,88 @@ class ResumingReplay(ABC, Generic[_Request]):
                     watch.cancel()
                 if call is not None:
                     call.cancel()
-                del call, watch  # it would keep gRPC alive while this waits
-            is_rolled_back = error.metadata.get("field") == "log_version"
-            if is_rolled_back or (promoted and not answered and isinstance(error, _LACKS)):
-                raise connection.history.error(f"the replay of {self._name} cannot continue: {error}")
-            if not error.retriable and not self._lags(error):
-                raise error
-            if "archived_offset" in error.metadata and self._archive_warnings.allows(loop.time()):
-                logger.warning("the replay of %s waits for the archive: %s", self._name, error)
-            if type(error) is not UnavailableError:
-                said = error
-            if await _wait_for_busy_caller() or answered:
-                # A quiet topic and a slow caller are no time without a broker.
-                deadline = loop.time() + self._timeout
-            delay = backoff.after(error)
-            connection.near.failed(endpoint)
-            if loop.time() + delay >= deadline:
-                if not self._subject:
-                    raise said or error
-                logger.warning("%s is out of date, and keeps retrying: %s", self._subject, said or error)
-                deadline = loop.time() + self._timeout
-            connection.failed(endpoint, error)
-            await asyncio.sleep(delay)
+                del call, watch  # A reference to the call would keep gRPC alive during the pause.
+            self._check_retriable(attempt, error)
+            await self._pause_after(attempt, error, backoff)
             endpoint = connection.near.known() or connection.after(endpoint)
+
+    async def _prepare(self, attempt: _Attempt) -> _Request:
+        """Check the broker's history, and return the request for one attempt."""
+        attempt.promoted = self._check_history()
+        if self._begun or not attempt.endpoint.verified:
+            await self._connection.verify(attempt.endpoint)
+        request = self._resumed() if self._begun else self._request
+        if attempt.promoted:
+            # Only a broker that has caught up with its leader knows where the histories diverge.
+            request.history, request.linearizable = self._history_id, True
+            self._name_reached(request)
+        request.log_version = b"" if attempt.promoted else self._log_version
+        history = self._connection.history
+        attempt.history_id, attempt.history_changes = history.id, history.changes
+        return request
+
+    async def _accept(
+        self, attempt: _Attempt, response: ReplayMessage, backoff: Backoff, on_missed: Callable[[int], object]
+    ) -> None:
+        """Note that the broker has answered, and which log it serves."""
+        connection, endpoint = self._connection, attempt.endpoint
+        if response.rest.unconfirmed and not self._begun and endpoint is connection.near.known():
+            raise NoLeaderError(f"the near broker {endpoint.address} reaches no leader")
+        self._broker_error = None
+        backoff.reset()
+        connection.answered(endpoint)
+        if not self._begun:
+            if not connection.history.id:
+                # The client connected before the cluster was founded.
+                await connection.verify(endpoint)
+            self._begin(response, endpoint.address)
+            self._begun = True
+            if response.rest.missed:
+                on_missed(response.rest.missed)
+        if not attempt.answered:
+            connection.near.note_reading(endpoint)
+            self._history_id = attempt.history_id or connection.history.id
+            self._history_changes = attempt.history_changes
+        if attempt.promoted or response.rest.log_version:
+            self._log_version = response.rest.log_version
+        attempt.answered = True
+
+    def _check_complete(self, endpoint: Endpoint) -> None:
+        """Raise an error if the broker has ended its stream before the end of the replay."""
+        if not self._caught_up or (self._follow and not self._request.HasField("end")):
+            raise UnavailableError(f"broker {endpoint.address} ended the replay early")
+
+    def _check_retriable(self, attempt: _Attempt, error: HoldfastError) -> None:
+        """Raise an error if no other attempt can succeed."""
+        is_rolled_back = error.metadata.get("field") == "log_version"
+        if is_rolled_back or (attempt.promoted and not attempt.answered and isinstance(error, _LACKS)):
+            raise self._connection.history.error(f"the replay of {self._name} cannot continue: {error}")
+        if not error.retriable and not self._lags(error):
+            raise error
+
+    async def _pause_after(self, attempt: _Attempt, error: HoldfastError, backoff: Backoff) -> None:
+        """Wait until the next attempt is due, or raise an error if that would be after the deadline."""
+        loop = asyncio.get_running_loop()
+        if "archived_offset" in error.metadata and self._archive_warnings.allows(loop.time()):
+            logger.warning("the replay of %s waits for the archive: %s", self._name, error)
+        if type(error) is not UnavailableError:
+            self._broker_error = error
+        if await _wait_for_busy_caller() or attempt.answered:
+            # The timeout counts neither the silence of a quiet topic nor the time of a slow caller.
+            self._extend_deadline()
+        delay = backoff.after(error)
+        self._connection.near.failed(attempt.endpoint)
+        if loop.time() + delay >= self._deadline:
+            cause = self._broker_error or error
+            if not self._subject:
+                raise cause
+            logger.warning("%s is out of date, and keeps retrying: %s", self._subject, cause)
+            self._extend_deadline()
+        self._connection.failed(attempt.endpoint, error)
+        await asyncio.sleep(delay)
+
+    def _extend_deadline(self) -> None:
+        self._deadline = asyncio.get_running_loop().time() + self._timeout
 
     @abstractmethod
     def _begin(self, response: ReplayMessage, address: str) -> None:
