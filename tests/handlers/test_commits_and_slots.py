@@ -82,7 +82,7 @@ async def test_a_failed_commit_gives_back_the_later_records_of_its_key_only(work
     assert (worker.began, worker.member.outcomes) == ([0, 1, 3], {0: "release", 2: "release"})
 
 
-@pytest.mark.parametrize(("seconds", "without_slot"), [(0, 512), (0.0009, 5), (0.004, 1), (0.006, 0)])
+@pytest.mark.parametrize(("seconds", "without_slot"), [(0, 512), (0.0039, 5), (0.019, 1), (0.021, 0)])
 async def test_waiting_commits_are_bounded_by_the_work_that_a_crash_repeats(worker, seconds, without_slot):
     await worker.start(map(record, range(1_100)), seconds, ordering="none", prefetch=600)
     assert len(worker.began) == 1 + without_slot
@@ -91,7 +91,7 @@ async def test_waiting_commits_are_bounded_by_the_work_that_a_crash_repeats(work
 
 
 async def test_slow_handlers_repeat_no_more_than_their_concurrency(worker):
-    await worker.start(map(record, range(50)), 0.006, ordering="none", concurrency=16)
+    await worker.start(map(record, range(50)), 0.021, ordering="none", concurrency=16)
     assert len(worker.began) == 16
 
 

@@ -53,7 +53,7 @@ from holdfast.common.worker_states import WorkerState, WorkerStatus
 #: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
 #: A crash repeats the calls that wait for their commits, so their number and their total work are bounded.
-_MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.005
+_MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.02
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
 
