@@ -104,6 +104,8 @@ class Client(
         self.clock = Clock()
         self.lifespan: Callable[[Client], AbstractAsyncContextManager[object]] | None = None
         self._session: Session | None = None
+        #: The transactions of this second share these spans, which hold nothing without a tracer.
+        self._untraced: tuple[int, TransactionSpans] | None = None
         self._subscriptions: set[Subscription | Membership] = set()
         self._host = HandlerHost(
             Starter(
@@ -357,15 +359,24 @@ class Client(
         return Transaction(
             self._connected,
             self._effects.transaction_id(),
-            TransactionSpans(
-                enabled=bool(self.options.trace_context), unsampled=self.options.propagate_unsampled
-            ),
+            self._transaction_spans(),
             self._effects.wall_us,
             to_seconds(timeout, self.options.delivery_timeout),
             refuse_partial_repeat=refuse_partial_repeat,
         )
 
     # -- parts -----------------------------------------------------------------------
+
+    def _transaction_spans(self) -> TransactionSpans:
+        """Return the spans of a new transaction. A program without a tracer is checked once a second."""
+        second = self._effects.wall_us() // 1_000_000
+        if self._untraced is not None and self._untraced[0] == second:
+            return self._untraced[1]
+        spans = TransactionSpans(
+            enabled=bool(self.options.trace_context), unsampled=self.options.propagate_unsampled
+        )
+        self._untraced = None if spans.traces else (second, spans)
+        return spans
 
     def _open_session(self) -> Session:
         """Return the open session.

@@ -145,6 +145,7 @@ class TransactionSpans:
     def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:
         self._spans = PublishSpans(enabled=enabled, unsampled=unsampled)
         self._begun: dict[int, Span] = {}
+        self.traces = self._spans.traces
 
     def begin(self, topic: str, number: int) -> Headers | None:
         """Begin the span of the record with this number if it is traced, and return its headers.

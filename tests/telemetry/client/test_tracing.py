@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -91,3 +92,15 @@ def test_a_handler_passes_on_the_state_and_flags_of_an_unsampled_trace(
         record = SimpleNamespace(topic="t", headers=headers, header=dict(headers).get)
         with made.around(SimpleNamespace(batch=[None], record=record)):
             assert make_inject(True)() == headers
+
+
+async def test_transactions_look_for_a_tracer_once_a_second(client, test, monkeypatch) -> None:
+    provider, looks, now_us = trace.NoOpTracerProvider(), [], 5_000_000
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: looks.append(now_us) or provider)
+    monkeypatch.setattr(client, "_effects", replace(client._effects, wall_us=lambda: now_us))
+    assert not any(client.transaction()._spans.traces for _ in range(10))
+    assert len(looks) == 1
+    provider, now_us = TracerProvider(shutdown_on_exit=False), 6_000_000
+    first, second = (client.transaction()._spans for _ in range(2))
+    assert first.traces
+    assert first is not second, "traced transactions must not share their spans"
