@@ -90,7 +90,7 @@ class LocalLink(Link):
     def flush_soon(self) -> None:
         """Leave the requests to the next turn."""
 
-    flush_now = flush_soon
+    flush_now = flush_later = flush_soon
 
     async def drain(self) -> None:
         """Take turns until nothing is left to say."""

@@ -37,6 +37,8 @@ _AFTER_A_BUG_SECONDS = 1.0
 _PREPARE_SECONDS = 5.0
 #: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
+#: Spare credits are collected for this long, because each grant costs a message and a small delivery.
+_LATER_SECONDS = 0.05
 
 
 class GroupStream(Link):
@@ -126,6 +128,10 @@ class GroupStream(Link):
         if not self.flush_planned:
             self.flush_planned = True
             self.loop.call_soon(self._plan)
+
+    def flush_later(self) -> None:
+        """Plan a flush in ``_LATER_SECONDS``."""
+        self._flush_alarm.ring_by(self.loop.time() + _LATER_SECONDS)
 
     def _plan(self) -> None:
         if (until := self.core.collects_until(self.loop.time())) is not None:

@@ -97,6 +97,10 @@ class Link(ABC):
         """Send the pending requests, perhaps after a wait for more."""
 
     @abstractmethod
+    def flush_later(self) -> None:
+        """Send the pending requests after a longer wait, because nothing depends on them yet."""
+
+    @abstractmethod
     def flush_now(self) -> None:
         """Send the pending requests without waiting for more."""
 

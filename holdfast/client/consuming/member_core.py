@@ -351,6 +351,16 @@ class MemberCore:
         until = self._last_settle_at + self.view.ack_interval
         return until if now < until and not (self._awaiting or self._records.settles.urgent) else None
 
+    @property
+    def credits_can_wait(self) -> bool:
+        """Tell whether only credits are to be sent, and so few that the member has enough work without them.
+
+        That holds only with order by partition, where a member holds many more records than it works on.
+        """
+        records, credits = self._records, self.credits
+        is_ample = 4 * (records.open + credits.granted) > 3 * credits.max_in_flight
+        return is_ample and records.in_order and not records.settles.due
+
     def linger(self) -> float:
         """Return the seconds for which the pending requests wait to be batched, outside an ack interval."""
         if 0 < self.hello.replay.rate * 4 * _REPLAY_LINGER_SECONDS <= self.credits.max_in_flight:

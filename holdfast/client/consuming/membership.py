@@ -318,7 +318,10 @@ class Membership:
         """Note that a transaction has settled these records."""
         for record in records:
             self._core.records.consumed(record)
-        self.link.flush_soon()
+        if self._core.credits_can_wait:
+            self.link.flush_later()
+        else:
+            self.link.flush_soon()
 
     def pause(self, *, breaker: bool = False) -> None:
         """Stop deliveries until ``resume``. Buffered records can still be taken.

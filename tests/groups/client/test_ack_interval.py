@@ -54,3 +54,38 @@ async def test_acks_are_collected_until_something_needs_them(then, monkeypatch):
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)
+
+
+@pytest.mark.parametrize(
+    ("ordering", "commits", "seconds", "credits"),
+    [
+        (bus_pb2.ORDERING_PARTITION, 24, 0.049, []),
+        (bus_pb2.ORDERING_PARTITION, 24, 0.051, [24]),
+        (bus_pb2.ORDERING_PARTITION, 25, 0.003, [25]),
+        (bus_pb2.ORDERING_KEY, 1, 0.003, [1]),
+    ],
+)
+async def test_the_credits_of_commits_are_collected_while_a_member_has_enough_records(
+    ordering, commits, seconds, credits, monkeypatch
+):
+    loop = asyncio.get_running_loop()
+    now = loop.time()
+    monkeypatch.setattr(loop, "time", lambda: now)
+    member = Member()
+    member.call = AsyncMock()
+    writing = asyncio.create_task(member.link._write(member.call))
+    await acks_sent(member)
+    member.connect(0, semantics=bus_pb2.SEMANTICS_EXACTLY_ONCE, ordering=ordering)
+    await acks_sent(member)
+    now += 0.003
+    await acks_sent(member)
+    member.hand(0, *range(100))
+    for record in (await member.take(100))[:commits]:
+        member.consumed([record])
+        await acks_sent(member)
+    now += seconds
+    await acks_sent(member)
+    requests = [call.args[0] for call in member.call.write.call_args_list]
+    assert [each.credit.records for each in requests if each.HasField("credit")] == credits
+    writing.cancel()
+    await asyncio.wait([writing])
