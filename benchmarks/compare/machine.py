@@ -11,6 +11,7 @@ import uvloop
 
 from benchmarks import disk, echo
 from benchmarks.compare.document import Machine
+from benchmarks.python_build import python_build
 
 
 def look(directory: Path, *, quick: bool = False) -> Machine:
@@ -27,6 +28,6 @@ def look(directory: Path, *, quick: bool = False) -> Machine:
         sync_megabytes=bulk["megabytes"],
         echo_ms=echoed,
         stream_megabytes=uvloop.run(echo.stream(50 if quick else 500)),
-        python=platform.python_version(),
+        python=python_build(),
         kernel=platform.release().split("-")[0],
     )

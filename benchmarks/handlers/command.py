@@ -32,6 +32,7 @@ from benchmarks.handlers.measuring import measure
 from benchmarks.handlers.rows import ROWS
 from benchmarks.options import Option, parse_options, refuse
 from benchmarks.peers.catalog import cluster_class
+from benchmarks.python_build import python_build
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 
 PEER = "nats-fsync"
@@ -103,8 +104,8 @@ def _require_peer() -> None:
 def _conditions() -> str:
     fsync_ms = disk.append(tempfile.gettempdir(), 4096, 0.2)["micros"] / 1e3
     return (
-        f"With {len(os.sched_getaffinity(0))} cores, {number(fsync_ms)} ms for an fsync, "
-        f"and {number(delays.round_trip_ms())} ms for a round trip:"
+        f"With Python {python_build()}, {len(os.sched_getaffinity(0))} cores, "
+        f"{number(fsync_ms)} ms for an fsync, and {number(delays.round_trip_ms())} ms for a round trip:"
     )
 
 

@@ -1,11 +1,15 @@
 """The benchmark of handlers refuses wrong results, and compares the right figures."""
 
+import platform
+import sysconfig
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 
 import pytest
 
-from benchmarks.handlers.command import PEER, table
+from benchmarks import disk
+from benchmarks.handlers import delays
+from benchmarks.handlers.command import PEER, _conditions, table
 from benchmarks.handlers.measuring import measure
 from benchmarks.handlers.rows import ROWS, Payment
 
@@ -56,3 +60,17 @@ async def test_only_promises_are_checked():
 def test_the_table_divides_the_medians():
     figures = {("holdfast", "defaults"): [100, 900, 300], (PEER, "readme"): [200]}
     assert table(figures, ["defaults"])[-1] == "| default options | records/s ↑ | 300 | 200 | 1.5 |"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "built"),
+    [
+        ("'--with-lto' '--enable-optimizations'", "with --enable-optimizations and --with-lto"),
+        ("'--enable-shared'", "without --enable-optimizations"),
+    ],
+)
+def test_the_conditions_name_the_build_of_python(monkeypatch, arguments, built):
+    monkeypatch.setattr(sysconfig, "get_config_var", {"CONFIG_ARGS": arguments}.get)
+    monkeypatch.setattr(disk, "append", lambda *_: {"micros": 300})
+    monkeypatch.setattr(delays, "round_trip_ms", lambda: 0.03)
+    assert _conditions().startswith(f"With Python {platform.python_version()} (built {built}), ")
