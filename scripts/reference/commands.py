@@ -83,7 +83,7 @@ def _references(
 def _section(name: str, command: Any, own: list[_Row], references: dict[str, list[_Row]]) -> str:
     parts = [f"## {name}", *_paragraphs(command.help), *_paragraphs(command.epilog)]
     if own:
-        parts.append(markdown.table(("argument or option", "meaning"), own).rstrip())
+        parts.append("\n".join(f"* {spelling}: {meaning}" for spelling, meaning in own))
     for where, rows in references.items():
         names = [re.split("[ ,]", spelling.strip("`"))[0] for spelling, _ in rows]
         parts.append(f"{where}: {', '.join(f'`{each}`' for each in names)}.")

@@ -73,12 +73,22 @@ def _methods_after(earlier: list[_Entry], entry: _Entry) -> str:
     """Describe the methods of a class, but only link to those that an earlier class has described."""
     own, parts = dict(entry.methods), []
     for other in earlier:
-        repeated = [name for name, text in own.items() if other.methods.get(name) == text]
+        repeated = [name for name in own if _repeats(entry, other, name)]
         if len(repeated) > _REPEATED:
-            links = ", ".join(f"[`{name}`](#{_anchor(other.name + name)})" for name in repeated)
-            parts.append(f"These members are the same as in `{other.name}`: {links}.")
+            names = ", ".join(f"`{name}`" for name in repeated)
+            how = ", without `await`" if entry.name.startswith("Sync") else ""
+            parts.append(f"These members work as in [{other.name}](#{_anchor(other.name)}){how}: {names}.")
             own = {name: text for name, text in own.items() if name not in repeated}
     return _join(*parts, *(f"### {entry.name}.{name}\n\n{text}" for name, text in own.items()))
+
+
+def _repeats(entry: _Entry, other: _Entry, name: str) -> bool:
+    """Tell whether a method has the description of another class's method, or is its blocking form."""
+    text, original = entry.methods[name], other.methods.get(name, "")
+    if entry.name == f"Sync{other.name}":
+        signature = original.partition("\n\n")[0].replace("async def ", "def ")
+        return text.partition("\n\n")[0] == signature
+    return text == original
 
 
 def _everyday_calls(folder: str) -> str:

@@ -28,7 +28,7 @@ SUBJECTS = (
         "Publishing",
         "publishing transaction appender",
         "Client.publish Client.send Client.publish_many Client.flush Client.drain Client.transaction "
-        "Ack BatchAck PublishSummary",
+        "Ack BatchAck PublishSummary Transaction",
     ),
     Subject(
         "handlers",
@@ -53,7 +53,7 @@ SUBJECTS = (
         "reading",
         "Replays and tables",
         "reading cut bookmark table replays timed",
-        "Client.replay Client.replay_batches Batch",
+        "Client.replay Client.replay_batches Batch Table",
     ),
     Subject(
         "consuming",

@@ -55,13 +55,16 @@ def test_the_everyday_calls_and_options_come_first():
 def test_a_repeated_method_links_to_its_description():
     page = (reference.FOLDER / "python/consuming.md").read_text(encoding="utf-8")
     assert "### Membership.nack\n" in page
-    assert "[`nack`](#membershipnack)" in page.partition("\n## Subscription\n")[2].partition("\n## ")[0]
+    for name in ("Subscription", "SyncMembership"):
+        entry = page.partition(f"\n## {name}\n")[2].partition("\n## ")[0]
+        assert re.search(r"\(#membership\).*`nack`", entry)
+        assert f"### {name}.nack" not in entry
 
 
 def test_a_repeated_option_refers_to_the_command_that_describes_it():
     sections = (reference.FOLDER / "commands.md").read_text(encoding="utf-8").split("\n## holdfast ")
     by_name = dict(section.split("\n", 1) for section in sections)
-    assert "| `--retention DURATION` |" in by_name["topic create"]
+    assert "* `--retention DURATION`: " in by_name["topic create"]
     assert re.search(r"\(#holdfast-topic-create\): .*`--retention`", by_name["topic update"])
 
 
