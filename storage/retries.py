@@ -19,6 +19,8 @@ _ERROR = struct.Struct(">qB")
 _TRACEBACK = struct.Struct(">H")
 #: From feature level 8 on, this may follow the traceback.
 _WIDTH = struct.Struct(">H")
+#: From feature level 8 on, this bit may be set in the byte of the state.
+_POSTPONED = 0x80
 
 #: A row keeps only a record's last errors, truncated, because larger rows would take whole pages.
 MAX_ERRORS = 5
@@ -50,6 +52,7 @@ class RetryRow(msgspec.Struct, frozen=True):
     errors: tuple[tuple[int, str], ...] = ()  # (stamped time, text), oldest first
     traceback: str = ""  # The traceback of the last error.
     width: int = 0  # A member may hold a suspect among this many. With 0, it runs alone in its process.
+    is_postponed: bool = False  # The member named the time of the next attempt, as ``RetryLater`` does.
 
 
 def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:
@@ -69,7 +72,7 @@ def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
     head = _ROW.pack(
         min(row.attempts, 0xFFFF),
         min(row.losses, 0xFFFF),
-        row.state,
+        row.state | _POSTPONED * row.is_postponed,
         row.due_us,
         row.first_failed_us,
         row.lane,
@@ -148,4 +151,5 @@ def _decode(value: bytes) -> RetryRow:
             (width,), at = _WIDTH.unpack_from(value, at), len(value)
     if at != len(value):
         raise StorageError("a row of a waiting record has the wrong length")
-    return RetryRow(attempts, losses, State(state), due, first, lane, tuple(errors), traceback, width)
+    is_postponed, state = state >= _POSTPONED, State(state & ~_POSTPONED)
+    return RetryRow(attempts, losses, state, due, first, lane, tuple(errors), traceback, width, is_postponed)

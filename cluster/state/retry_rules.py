@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 from holdfast.cluster.group_definition import Definition, backoff_ms
-from holdfast.common.feature_levels import BLAME, SECOND_LOSS
+from holdfast.common.feature_levels import BLAME, POSTPONING, SECOND_LOSS
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage.retries import NEVER_US, RetryRow, State, cut
 from holdfast.v1 import log_pb2
@@ -71,6 +71,7 @@ def next_row(
         state, due_us = State.WAITING, now_us
     else:
         state, due_us = _when(item, attempts, definition, flow, now_us)
+    is_postponed = item.HasField("delay_ms") or (was.is_postponed and item.cause in (LET_GO, SUSPECTED))
     row = RetryRow(
         attempts=attempts,
         losses=min(was.losses + (item.cause in _LOSSES), _MAX_COUNT),
@@ -81,6 +82,7 @@ def next_row(
         errors=(*was.errors, (now_us, cut(item.error))) if item.error else was.errors,
         traceback=item.traceback if item.error else was.traceback,
         width=min(item.width, _MAX_COUNT) if state == State.SUSPECT else 0,
+        is_postponed=is_postponed and level >= POSTPONING.level,
     )
     return row, last
 

@@ -116,4 +116,5 @@ LEADERSHIPS = Feature(7, "noticing old snapshots needs")
 
 #: A flow stores which records were lost, and a suspect stores with how many others it may run.
 NARROWING = Feature(8, "checking several suspects at once needs")
+POSTPONING = Feature(8, "telling a postponed record from a failed one needs")
 GROUP_RATES = Feature(8, "a rate limit for a whole group needs")

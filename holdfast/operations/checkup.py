@@ -9,7 +9,17 @@ from datetime import datetime, timedelta
 from itertools import islice
 from typing import TypeVar
 
-from holdfast import Activity, Client, ClusterHealth, ReplayInfo, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast import (
+    Activity,
+    Client,
+    ClusterHealth,
+    GroupDiagnosis,
+    ReplayInfo,
+    RouteInfo,
+    StuckRecord,
+    Summary,
+    TokenInfo,
+)
 from holdfast.common.feature_levels import ARCHIVE, REPLAYS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
@@ -23,7 +33,9 @@ from holdfast.text.shell import command
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
-#: A record that fails once and succeeds at its next attempt needs no person.
+#: So many groups are examined at least, because healthy ones may be the furthest behind.
+_EXAMINED = 100
+#: No record is stuck sooner, unless it has failed three times or is parked.
 _STUCK_AFTER = timedelta(seconds=30)
 
 
@@ -37,6 +49,7 @@ class Checkup:
     behind: Summary | HoldfastError
     space: Space
     expiry: Expiry | None
+    on_time: frozenset[str] = frozenset()
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
@@ -54,8 +67,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     health, history, behind, failing = await asyncio.gather(
         checks.attempt(bus.cluster_health()),
         checks.attempt(bus.activity()),
-        # Up to half of these groups are reported as stuck instead.
-        checks.attempt(bus.summary(limit=2 * limit, timeout=timeout)),
+        checks.attempt(bus.summary(limit=max(2 * limit, _EXAMINED), timeout=timeout)),
         checks.attempt(bus.summary(failures_only=True, limit=limit, timeout=timeout)),
     )
     if isinstance(health, HoldfastError):
@@ -66,19 +78,20 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     tokens: list[TokenInfo] = []
     archive: list[Finding] = []
     unseen: list[Finding] = []
-    outages: list[Finding] = []
+    diagnoses: dict[str, GroupDiagnosis] = {}
     if health.leader_id is None:
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     else:
+        diagnoses = await checks.diagnoses(_troubled(failing, behind))
+        # Brokers before release 0.8 do not count stuck records.
+        suspected = [name for name, it in diagnoses.items() if it.stuck or it.overdue_seconds is None]
         stuck, routes, replays, tokens, archive = await asyncio.gather(
-            checks.stuck(_troubled(behind, failing, limit), now),
+            checks.stuck(suspected[: 2 * limit], now),
             checks.listed(bus.routes(timeout=timeout)),
             checks.listed(checks.replays(health.info.level)),
             checks.listed(checks.tokens()),
             checks.listed(checks.archive(health.info.level)),
         )
-        asked = (checks.listed(checks.outage(group)) for group in _troubled(behind, failing, limit))
-        outages = [finding for each in await asyncio.gather(*asked) for finding in each]
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
     space = space_of(health, activity)
@@ -87,13 +100,13 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found += of_space(health, activity, space)
     found += [
         *of_slow_leader(health),
-        *outages,
+        *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
         *of_sites(health),
         *findings.of_copies(health),
         *archive[:limit],
     ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
-        found += findings.of_groups(behind, failing, stuck, now, limit)
+        found += findings.of_groups(behind, failing, stuck, _on_time(diagnoses), now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
     found += [*findings.of_outboxes(activity, limit), *findings.of_totals(activity)]
@@ -103,7 +116,12 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if checks.failures:
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")
-    return Checkup(found, health, activity, behind, space, expiry)
+    return Checkup(found, health, activity, behind, space, expiry, _on_time(diagnoses))
+
+
+async def groups_on_time(bus: Client, summary: Summary) -> frozenset[str]:
+    """Return the groups of a summary that only seem to be behind."""
+    return _on_time(await _Checks(bus, None).diagnoses(_troubled(summary)))
 
 
 class _Checks:
@@ -141,21 +159,18 @@ class _Checks:
         pairs = zip(groups, answers, strict=True)
         return {group: record for group, records in pairs for record in records if _needs_person(record, now)}
 
-    async def outage(self, group: str) -> list[Finding]:
-        """Return a finding if most calls of a group fail, members have paused, or it has suspects."""
-        try:
-            async with self._turn:
-                found = await self._bus.diagnose_group(group, timeout=self._timeout)
-        except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
-            return []  # The reasons are those in `stuck`.
-        is_paused = found.bottleneck == "resting" and found.paused_members
-        if not (found.failing_share or is_paused or (found.open_breakers and found.bottleneck != "none")):
-            return [findings.of_suspects(found)] if found.suspects else []
-        title, advice = (
-            f"In group {group}, {found.in_words()}",
-            "Check the handler and the services it calls.",
-        )
-        return [Finding("outage", "warn", title, advice, ("groups", group), command("group retries", group))]
+    async def diagnoses(self, groups: list[str]) -> dict[str, GroupDiagnosis]:
+        """Return the diagnosis of each group that the caller may examine."""
+
+        async def diagnose(group: str) -> list[GroupDiagnosis]:
+            try:
+                async with self._turn:
+                    return [await self._bus.diagnose_group(group, timeout=self._timeout)]
+            except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
+                return []  # The reasons are those in `stuck`.
+
+        answers = await asyncio.gather(*(self.listed(diagnose(group)) for group in groups))
+        return {found.group: found for each in answers for found in each}
 
     async def tokens(self) -> list[TokenInfo]:
         """Return all tokens to an administrator, and everybody else's own."""
@@ -185,15 +200,37 @@ class _Checks:
         return [Finding("unseen", "warn", title, advice, ("cluster", "access"), allow)]
 
 
-def _troubled(behind: Summary | HoldfastError, failing: Summary | HoldfastError, limit: int) -> list[str]:
+def _outage(found: GroupDiagnosis) -> Finding | None:
+    """Return a finding if most calls of a group fail, members have paused in trouble, or it has suspects."""
+    is_paused = found.bottleneck == "resting" and found.paused_members and found.overdue_seconds != 0
+    if not (found.failing_share or is_paused or (found.open_breakers and found.bottleneck != "none")):
+        return findings.of_suspects(found) if found.suspects else None
+    group, advice = found.group, "Check the handler and the services it calls."
+    title = f"In group {group}, {found.in_words()}"
+    return Finding("outage", "warn", title, advice, ("groups", group), command("group retries", group))
+
+
+def _troubled(*summaries: Summary | HoldfastError) -> list[str]:
     """Return the groups that may have a stuck record."""
-    if isinstance(behind, HoldfastError) or isinstance(failing, HoldfastError):
-        return []
-    late = [it for it in behind.groups if it.members and it.lag_seconds >= _STUCK_AFTER.total_seconds()]
-    return list(dict.fromkeys(group.name for group in (*failing.groups, *late[:limit])))
+    groups = (it for summary in summaries if isinstance(summary, Summary) for it in summary.groups)
+    late = _STUCK_AFTER.total_seconds()
+    return list({it.name: None for it in groups if it.retrying or (it.members and it.lag_seconds >= late)})
+
+
+def _on_time(diagnoses: dict[str, GroupDiagnosis]) -> frozenset[str]:
+    """Return the groups whose old records are all running, postponed, paused or rate-limited."""
+    return frozenset(
+        name
+        for name, it in diagnoses.items()
+        if it.overdue_seconds is not None and it.overdue_seconds < findings.BEHIND_SECONDS
+        if not (it.stuck or it.failing_share)
+    )
 
 
 def _needs_person(record: StuckRecord, now: datetime) -> bool:
+    if record.status is not None:
+        return record.status == "stuck"
+    # Brokers before release 0.8 give no status, and know neither declared times nor postponements.
     retry = record.retry
     if retry is not None and (retry.due_at is None or retry.attempts >= 3):
         return True

@@ -208,12 +208,18 @@ def of_suspects(found: GroupDiagnosis) -> Finding:
 
 
 def of_groups(
-    behind: Summary, failing: Summary, stuck: dict[str, StuckRecord], now: datetime, limit: int
+    behind: Summary,
+    failing: Summary,
+    stuck: dict[str, StuckRecord],
+    on_time: frozenset[str],
+    now: datetime,
+    limit: int,
 ) -> Iterator[Finding]:
     """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
     Args:
         stuck: the record that has been stuck longest, for the groups that were examined.
+        on_time: the groups whose old records need nobody.
     """
     for name, use in sorted(failing.near_pauses.items()):
         title = f"Waiting records are filling a partition of group {name}"
@@ -230,19 +236,25 @@ def of_groups(
         title = (
             f"{what} has been stuck in {name} for {duration(max(1, (now - record.since).total_seconds()))}"
         )
-        if record.retry is None or not record.retry.errors:
+        look = command("group retries" if record.retry else "group describe", name)
+        if record.retry is None:
+            advice = (
+                f"Check the worker {record.member}, which holds it. If calls take so long, set a timeout."
+            )
+        elif not record.retry.errors:
             advice = (
                 f"Check the worker {record.member}, which holds it." if record.member else "It is parked."
             )
         else:
             advice = f"Fix the cause in the handler. Its last error: {record.retry.errors[-1][1]}"
-        yield Finding("stuck", "warn", title, advice, ("groups", name), command("group retries", name))
+        yield Finding("stuck", "warn", title, advice, ("groups", name), look)
     for name, failures in sorted(failing.failing_filters.items()):
         title = f"The filter of group {name} fails"
         yield Finding(
             "filter_fails", "warn", title, f"{failures}.", ("groups", name), command("group describe", name)
         )
-    late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in stuck]
+    explained = {*stuck, *on_time}
+    late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
     for group in late[:limit]:
         advice = (
             "See what its records wait for."

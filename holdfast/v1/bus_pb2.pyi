@@ -372,7 +372,7 @@ class SubscribeRequest(_message.Message):
     def __init__(self, start: _Optional[_Union[SubscribeStart, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., pause: _Optional[_Union[PauseRequest, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., let_go: _Optional[_Union[LetGo, _Mapping]] = ...) -> None: ...
 
 class SubscribeStart(_message.Message):
-    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects", "unsettled", "must_exist", "is_only_handler")
+    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects", "unsettled", "must_exist", "is_only_handler", "call_timeout_ms")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     INITIAL_FIELD_NUMBER: _ClassVar[int]
@@ -399,6 +399,7 @@ class SubscribeStart(_message.Message):
     UNSETTLED_FIELD_NUMBER: _ClassVar[int]
     MUST_EXIST_FIELD_NUMBER: _ClassVar[int]
     IS_ONLY_HANDLER_FIELD_NUMBER: _ClassVar[int]
+    CALL_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     initial: Position
@@ -425,7 +426,8 @@ class SubscribeStart(_message.Message):
     unsettled: int
     must_exist: bool
     is_only_handler: bool
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ..., unsettled: _Optional[int] = ..., must_exist: bool = ..., is_only_handler: bool = ...) -> None: ...
+    call_timeout_ms: int
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ..., unsettled: _Optional[int] = ..., must_exist: bool = ..., is_only_handler: bool = ..., call_timeout_ms: _Optional[int] = ...) -> None: ...
 
 class ReplayOffer(_message.Message):
     __slots__ = ("name", "id", "rate")

@@ -52,6 +52,14 @@ class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RECORD_STAGE_DONE: _ClassVar[RecordStage]
     RECORD_STAGE_DEAD: _ClassVar[RecordStage]
 
+class RecordStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RECORD_STATUS_UNSPECIFIED: _ClassVar[RecordStatus]
+    RECORD_STATUS_RUNNING: _ClassVar[RecordStatus]
+    RECORD_STATUS_WAITING: _ClassVar[RecordStatus]
+    RECORD_STATUS_RETRYING: _ClassVar[RecordStatus]
+    RECORD_STATUS_STUCK: _ClassVar[RecordStatus]
+
 class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     BOTTLENECK_UNSPECIFIED: _ClassVar[Bottleneck]
@@ -97,6 +105,11 @@ RECORD_STAGE_RETRYING: RecordStage
 RECORD_STAGE_PARKED: RecordStage
 RECORD_STAGE_DONE: RecordStage
 RECORD_STAGE_DEAD: RecordStage
+RECORD_STATUS_UNSPECIFIED: RecordStatus
+RECORD_STATUS_RUNNING: RecordStatus
+RECORD_STATUS_WAITING: RecordStatus
+RECORD_STATUS_RETRYING: RecordStatus
+RECORD_STATUS_STUCK: RecordStatus
 BOTTLENECK_UNSPECIFIED: Bottleneck
 BOTTLENECK_NONE: Bottleneck
 BOTTLENECK_NO_MEMBERS: Bottleneck
@@ -481,7 +494,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status")
     BOTTLENECK_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
@@ -498,6 +511,9 @@ class Diagnosis(_message.Message):
     PAUSED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     OPEN_BREAKERS_FIELD_NUMBER: _ClassVar[int]
     SUSPECTS_FIELD_NUMBER: _ClassVar[int]
+    STUCK_FIELD_NUMBER: _ClassVar[int]
+    OVERDUE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -514,7 +530,10 @@ class Diagnosis(_message.Message):
     paused_members: int
     open_breakers: int
     suspects: int
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ...) -> None: ...
+    stuck: int
+    overdue_seconds: float
+    status: RecordStatus
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

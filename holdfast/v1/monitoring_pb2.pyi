@@ -237,17 +237,19 @@ class ListStuckRecordsResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[StuckRecord, _Mapping]]] = ...) -> None: ...
 
 class StuckRecord(_message.Message):
-    __slots__ = ("place", "key", "since_us", "member", "retry", "held_up")
+    __slots__ = ("place", "key", "since_us", "member", "retry", "held_up", "status")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     SINCE_US_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
     HELD_UP_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
     place: _groups_pb2.RetryPlace
     key: bytes
     since_us: int
     member: str
     retry: _groups_pb2.Retry
     held_up: int
-    def __init__(self, place: _Optional[_Union[_groups_pb2.RetryPlace, _Mapping]] = ..., key: _Optional[bytes] = ..., since_us: _Optional[int] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[_groups_pb2.Retry, _Mapping]] = ..., held_up: _Optional[int] = ...) -> None: ...
+    status: _groups_pb2.RecordStatus
+    def __init__(self, place: _Optional[_Union[_groups_pb2.RetryPlace, _Mapping]] = ..., key: _Optional[bytes] = ..., since_us: _Optional[int] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[_groups_pb2.Retry, _Mapping]] = ..., held_up: _Optional[int] = ..., status: _Optional[_Union[_groups_pb2.RecordStatus, str]] = ...) -> None: ...

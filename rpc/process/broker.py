@@ -431,6 +431,7 @@ class Broker:
                         lambda: bridge.progress.role is Role.LEADER,
                         self._clock,
                         node.groups.workloads,
+                        live_group=node.groups.live_group,
                         stamp_us=bridge.stamp_us,
                     ),
                     stamp_us=bridge.stamp_us,

@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.results import Progress, Role
 from holdfast.errors import HoldfastError, NotDeliveredError, UnavailableError
@@ -66,6 +67,11 @@ class Coordinator:
         """Return each group's workload, or nothing on a follower. Safe to call from any thread."""
         host = self.current
         return {} if host is None else host.live.workloads()
+
+    def live_group(self, name: str) -> LiveGroup | None:
+        """Return the leader's copy of a group, if it has one. Safe to call from any thread."""
+        host = self.current
+        return None if host is None else host.live.groups.get(name)
 
     @asynccontextmanager
     async def transferring(self) -> AsyncIterator[None]:

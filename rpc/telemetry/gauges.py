@@ -30,6 +30,9 @@ class GroupLag:
     seconds: float = 0.0
     retrying: int = 0
     parked: int = 0
+    running: int = 0
+    stuck: int = 0
+    overdue_seconds: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -505,6 +508,24 @@ GAUGES = (
         "{record}",
         "Records of a partition that a group has parked",
         lambda lag: lag.parked,
+    ),
+    _of_lags(
+        "holdfast.group.running",
+        "{record}",
+        "Records of a partition that a group's members process within their declared time",
+        lambda lag: lag.running,
+    ),
+    _of_lags(
+        "holdfast.group.stuck",
+        "{record}",
+        "Records of a partition that keep failing, are parked without a time, or are held beyond their time",
+        lambda lag: lag.stuck,
+    ),
+    _of_lags(
+        "holdfast.group.overdue",
+        "s",
+        "Age of a partition's oldest unsettled record that is not running, postponed, paused or rate-limited",
+        lambda lag: lag.overdue_seconds,
     ),
     _one(
         "holdfast.group.lag.truncated",

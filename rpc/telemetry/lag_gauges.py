@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, islice
 
+from holdfast.cluster.delivery.group.assessment import RUNNING, STUCK, Assessment, assess
+from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.names import is_hidden
@@ -42,6 +44,7 @@ class LagGauges:
     Args:
         leads: whether this node leads now.
         workloads: what members work on, per group that has some connected.
+        live_group: finds the leader's copy of a group that has members.
         stamp_us: the time along the log, on which ages are measured; None: the wall clock.
     """
 
@@ -52,6 +55,7 @@ class LagGauges:
         clock: Clock,
         workloads: Callable[[], Mapping[str, Workload]] = dict,
         *,
+        live_group: Callable[[str], LiveGroup | None] = lambda _: None,
         stamp_us: Callable[[], int] | None = None,
         max_series: int = MAX_SERIES,
         max_rows: int = MAX_ROWS,
@@ -61,6 +65,7 @@ class LagGauges:
         self._stamp_us = stamp_us or clock.wall_us
         self._clock = clock
         self._workloads = workloads
+        self._live_group = live_group
         self._max_series = max_series
         self._max_rows = max_rows
         self._names = _Names()
@@ -121,7 +126,7 @@ class LagGauges:
         Where many groups make all else slow too, few are read.
         """
         found: list[GroupLag] = []
-        now_us = self._stamp_us()
+        now, now_us = self._clock.monotonic(), self._stamp_us()
         looked, done = 0, set()
         most = self._max_rows if all_fit else self._max_rows // 4
 
@@ -132,7 +137,8 @@ class LagGauges:
                 for lag in lags.group(name):
                     looked += lag.looked
                     if lag.records or not behind_only:
-                        found.append(_shown(name, lag, now_us))
+                        assessed = assess(lags, lag, self._live_group(name), now, now_us)
+                        found.append(_shown(name, lag, assessed, now_us))
                     if looked >= most:
                         return
             except UnknownGroupError:
@@ -213,9 +219,12 @@ class _Round:
         yield from names[:begin]
 
 
-def _shown(group: str, lag: FlowLag, now_us: int) -> GroupLag:
+def _shown(group: str, lag: FlowLag, assessed: Assessment, now_us: int) -> GroupLag:
     behind = max(now_us, lag.last_append_us) - lag.oldest_append_us if lag.records else 0
-    return GroupLag(group, lag.topic, lag.key[1], lag.records, behind / 1_000_000, lag.retrying, lag.parked)
+    counts = lag.retrying, lag.parked, assessed.count(RUNNING), assessed.count(STUCK)
+    return GroupLag(
+        group, lag.topic, lag.key[1], lag.records, behind / 1e6, *counts, assessed.overdue_seconds
+    )
 
 
 @lru_cache(maxsize=4_096)

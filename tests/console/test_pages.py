@@ -92,6 +92,24 @@ async def test_the_vacuum_notice_ranks_below_the_problems_of_groups(shop, monkey
     assert page.index("Group billing is") < page.index("may still hold erased records")
 
 
+@pytest.mark.slow
+async def test_a_long_job_is_shown_as_running_until_its_time_is_over(shop):
+    await shop.bus.publish("orders", b"1", key="ada")
+    async with shop.bus.join("billing", call_timeout=400) as member:
+        await anext(aiter(member))
+        await shop.test.advance(400)
+        text = words(await get(shop, "/groups/billing"))
+        assert "Running and waiting" in text
+        assert "Discard" not in text
+        for address in ("/", "/groups"):
+            assert "on time" in await get(shop, address)
+        await shop.test.advance(60)
+        text = words(await get(shop, "/groups/billing"))
+        assert "Stuck keys" in text
+        assert "Discard" in text
+        assert "on time" not in await get(shop, "/groups")
+
+
 def offsets(stream):
     rows = "".join(each["data"] for each in stream if each["event"] == "rows")
     return [int(each) for each in re.findall(r'href="/topics/orders/0/(\d+)"', rows)]

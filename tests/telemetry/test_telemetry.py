@@ -56,7 +56,7 @@ def test_events_and_gauges_reach_the_prometheus_text() -> None:
                 disk_free_bytes=3000, has_room=True, has_leader=True,
                 followers=(telemetry.FollowerLag("n2", 7),),
                 groups=telemetry.GroupsMoment(
-                    (telemetry.GroupLag("billing", "orders", 1, 42, 7.5, 3, 2),),
+                    (telemetry.GroupLag("billing", "orders", 1, 42, 7.5, 3, 2, 1, 2, 6.5),),
                     (telemetry.GroupMembers("billing", 4, 9, 8, 5),), 6,
                 ),
                 marks=7,
@@ -113,6 +113,9 @@ def test_events_and_gauges_reach_the_prometheus_text() -> None:
         "holdfast_group_lag_seconds": 7.5,
         "holdfast_group_retrying": 3.0,
         "holdfast_group_parked": 2.0,
+        "holdfast_group_running": 1.0,
+        "holdfast_group_stuck": 2.0,
+        "holdfast_group_overdue_seconds": 6.5,
         "holdfast_group_members": 4.0,
         "holdfast_group_in_flight": 9.0,
         "holdfast_group_handlers": 8.0,

@@ -111,6 +111,7 @@ class Admission:
             return
         # A partition stays with its owner's seat. Without owners, only a new leader's wait keeps records.
         is_waited_for = state.members.seats[session.member].inherited if state.owned else state.gathering
+        lease_recovery.continue_calls(state.partitions, session, now)
         try:
             # While a new leader waits for returning members, none of their records may go to others.
             kept = lease_recovery.resume(

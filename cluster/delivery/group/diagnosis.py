@@ -11,11 +11,12 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.group.assessment import STUCK, Assessment, assess
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.log.batch_cache import read_tenants
 from holdfast.cluster.delivery.log.keys import NOBODY
-from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.group_definition import BY_KEY, Ordering
@@ -54,23 +55,40 @@ class _Cause(NamedTuple):
     named_by: str = ""
 
 
-def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> groups_pb2.Diagnosis:
+def diagnose(
+    reader: Reader, name: str, group: LiveGroup | None, now: float, now_us: int = 0
+) -> groups_pb2.Diagnosis:
     """Find the bottleneck of a group.
 
     Args:
         group: None: nobody is a member.
+        now, now_us: the present on the group's clock, and along the log.
 
     Raises:
         UnknownGroupError: there is none of this name.
         DamagedRowError: a row that is needed is damaged.
     """
-    lags: dict[tuple[int, int], int] = {}
-    looked = 0
-    for each in LagReader(reader).group(name):
-        lags[each.key] = each.records
+    lag_reader, lags, looked = LagReader(reader), list[FlowLag](), 0
+    assessed: dict[tuple[str, int], Assessment] = {}
+    for each in lag_reader.group(name):
+        lags.append(each)
+        assessed[each.topic, each.key[1]] = assess(lag_reader, each, group, now, now_us)
         looked += each.looked
         if looked >= MOST_ROWS:
             break
+    found = _find_bottleneck(reader, name, group, lags, now)
+    found.stuck = sum(each.count(STUCK) for each in assessed.values())
+    found.overdue_seconds = max((each.overdue_seconds for each in assessed.values()), default=0.0)
+    at_place = assessed.get((found.place.topic, found.place.partition), Assessment({})).records
+    if found.bottleneck == groups_pb2.BOTTLENECK_RECORD and found.place.offset in at_place:
+        found.status = at_place[found.place.offset].status
+    return found
+
+
+def _find_bottleneck(
+    reader: Reader, name: str, group: LiveGroup | None, partition_lags: list[FlowLag], now: float
+) -> groups_pb2.Diagnosis:
+    lags = {each.key: each.records for each in partition_lags}
     found = groups_pb2.Diagnosis(bottleneck=groups_pb2.BOTTLENECK_NONE, lag=sum(lags.values()))
     rows = islice(retries.scan_group(reader, name), MOST_ROWS)
     found.suspects = min(sum(row.state == retries.State.SUSPECT for *_, row in rows), found.lag)
@@ -101,7 +119,12 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
     found.open_breakers = sum(it.breaker_is_open for it in members)
     if found.lag and _judge_failures(found, reader, group, now):
         return found
-    if found.waiting and group.state.definition.rate_limit and group.sending.rate_limit.available(now) <= 0:
+    late_topics = dict.fromkeys(each.topic for each in partition_lags if each.records)
+    unread = next((topic for topic in late_topics if not any(it.hello.reads(topic) for it in members)), None)
+    if unread is not None:
+        found.bottleneck, found.place.topic = groups_pb2.BOTTLENECK_NO_MEMBERS, unread
+        found.held_up = sum(each.records for each in partition_lags if each.topic == unread)
+    elif found.waiting and group.state.definition.rate_limit and group.sending.rate_limit.available(now) <= 0:
         found.bottleneck = groups_pb2.BOTTLENECK_RATE_LIMIT
     elif found.waiting and behind:
         judge = _judge_owned if group.state.owned else _judge_shared

@@ -86,6 +86,18 @@ def resume(
     return kept
 
 
+def continue_calls(partitions: GroupPartitions, session: Session, now: float) -> None:
+    """Time a returning member's calls anew, except for its oldest, which frequent forks must not hide."""
+    if session.hello.holding:
+        session.holder.handouts.note(0, now)
+        if before := session.earlier and session.earlier.holder:
+            leases = ((it.key, lease) for it in partitions for lease in it.flow.leases.of(before))
+            calls = (
+                (key, it.first, began) for key, it in leases if (began := before.began(key, it)) is not None
+            )
+            session.holder.resumed = min(calls, key=lambda call: call[2], default=None)
+
+
 def died(session: Session, earlier: Session) -> bool:
     """Tell whether a member may have crashed on a record: it is static, and returns as a new process."""
     fixed = session.hello.grace_ms is not None

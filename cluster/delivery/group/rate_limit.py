@@ -45,6 +45,10 @@ class RateLimit:
         spare = (now - self._history.time_of(self._name, rate, now) + 1e-7) / rate.interval
         return min(math.floor(spare) + 1, rate.burst)
 
+    def is_used_up(self, now: float) -> bool:
+        """Tell whether the group has a rate that holds records back now; safe from any thread."""
+        return self.wake_at is not None or self._history.time_of(self._name, self._rate, now) > now
+
     def allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now. A member that the rate refuses is woken later."""
         rate, holder = self._rate, session.holder

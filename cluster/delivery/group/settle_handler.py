@@ -206,6 +206,7 @@ class SettleHandler(NamedTuple):
         else:
             outcome = flow.settle(holder, ack.lease, ranges)
         if outcome.settled:
+            holder.handouts.restart(ack.lease, self.now)
             self.tally.acked += sum(end - first for first, end in outcome.settled)
             floor = flow.window.floor
             above = [(first, end) for first, end in outcome.settled if end > floor]
@@ -254,7 +255,8 @@ class SettleHandler(NamedTuple):
                 receipt,
                 traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
             )
-            if kind == bus_pb2.NACK_KIND_RETRY:
+            self.session.holder.handouts.restart(nack.lease, self.now)
+            if kind == bus_pb2.NACK_KIND_RETRY and charge.delay_ms is None:
                 self.tally.failed.append((*partition.key, nack.offset))
             self.tally.charged += 1
             partition.failed(nack.offset, self.session)

@@ -3,34 +3,31 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
-from itertools import islice
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.group.assessment import RETRYING, STUCK, assess
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
-from holdfast.cluster.delivery.partition.leases import Holder, Lease
-from holdfast.cluster.group_definition import Ordering
-from holdfast.cluster.state.group_view import definition_of
-from holdfast.cluster.state.retry_view import Place, waiting
-from holdfast.storage import groups
+from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.state.retry_view import Place
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
+from holdfast.v1.groups_pb2 import RecordStatus
 
-#: The bounds of one search: partitions, failed records, and leases that it reads.
-_MAX_PARTITIONS = 1_024
-_MAX_FAILED = 1_000
-_MAX_LEASES = 4_000
+#: A search goes on to no further partition once it has read this many rows.
+_MAX_ROWS = 20_000
+_URGENCY = {STUCK: 0, RETRYING: 1}
 
 
 class Stuck(NamedTuple):
     """Describes one record; ``StuckRecord`` in monitoring.proto explains the fields."""
 
     since_us: int
-    topic: str
+    lag: FlowLag
     place: Place
     retry: RetryRow | None
+    status: RecordStatus
     member: str = ""
     held_up: int = 0
 
@@ -38,31 +35,29 @@ class Stuck(NamedTuple):
 def find_stuck(
     reader: Reader, name: str, group: LiveGroup | None, *, now: float, now_us: int, held: float, limit: int
 ) -> list[Stuck]:
-    """Return the records that have been stuck longest.
+    """Return the records that have failed or are held for long: the stuck ones first, and then the oldest.
 
     Args:
         group: None: nobody is a member.
         now, now_us: the present on the group's clock, and along the log.
-        held: seconds after which a record that has not failed counts.
+        held: seconds after which a record that has not failed counts, if it is its member's oldest.
 
     Raises:
         UnknownGroupError: there is none of this name.
         DamagedRowError: a row that is needed is damaged.
     """
-    lags = {each.key: each for each in islice(LagReader(reader).group(name), _MAX_PARTITIONS)}
-    found = {
-        each.place: Stuck(each.row.first_failed_us, each.topic, each.place, each.row)
-        for each in waiting(reader, name, limit=_MAX_FAILED).found
-    }
-    if group is not None:
-        for place, topic, seconds in _held_records(group, lags, now):
-            if seconds >= held:
-                found.setdefault(place, Stuck(now_us - int(seconds * 1_000_000), topic, place, None))
-    row = groups.read(reader, name)
-    definition = None if row is None else definition_of(row)
-    in_order = definition is None or definition.ordering == Ordering.PARTITION
-    oldest = heapq.nsmallest(limit, found.values(), key=lambda each: (each.since_us, each.place))
-    return [_complete(each, group, lags.get(each.place[:2]) if in_order else None) for each in oldest]
+    lags, found, looked = LagReader(reader), list[Stuck](), 0
+    for lag in lags.group(name):
+        listed: set[Holder | None] = set()
+        for offset, it in assess(lags, lag, group, now, now_us).records.items():
+            if it.retry or (it.held >= held and it.holder not in listed):
+                since_us = it.retry.first_failed_us if it.retry else now_us - int(it.held * 1_000_000)
+                found.append(Stuck(since_us, lag, (*lag.key, offset), it.retry, it.status))
+                listed.add(None if it.retry else it.holder)
+        if (looked := looked + lag.looked) >= _MAX_ROWS:
+            break
+    first = heapq.nsmallest(limit, found, key=lambda it: (_URGENCY.get(it.status, 2), it.since_us, it.place))
+    return [_complete(each, group) for each in first]
 
 
 def member_name(group: LiveGroup, holder: Holder) -> str:
@@ -74,27 +69,11 @@ def member_name(group: LiveGroup, holder: Holder) -> str:
     return holder.id
 
 
-def _held_records(
-    group: LiveGroup, lags: dict[tuple[int, int], FlowLag], now: float
-) -> Iterator[tuple[Place, str, float]]:
-    """Yield each member's oldest record in each partition, with the seconds for which it has held it."""
-    behind = [each for each in group.state.partitions if each.key in lags and lags[each.key].records]
-    for partition in behind:
-        oldest: dict[Holder, Lease] = {}
-        # Leases are stored in the order of their delivery.
-        for lease in islice(partition.flow.leases, _MAX_LEASES // len(behind)):
-            oldest.setdefault(lease.holder, lease)
-        for holder, lease in oldest.items():
-            began = holder.handouts.of(lease.lease)
-            if began is not None:
-                yield (*partition.key, lease.first), partition.flow.topic, now - began
-
-
-def _complete(stuck: Stuck, group: LiveGroup | None, ordered: FlowLag | None) -> Stuck:
-    """Add the member, and the number of records behind; ``ordered`` is the lag of an ordered partition."""
-    offset = stuck.place[2]
-    if ordered is not None:
-        stuck = stuck._replace(held_up=max(0, min(ordered.records, ordered.end - offset) - 1))
+def _complete(stuck: Stuck, group: LiveGroup | None) -> Stuck:
+    """Add the member, and the number of records behind."""
+    offset, lag = stuck.place[2], stuck.lag
+    if lag.is_ordered:
+        stuck = stuck._replace(held_up=max(0, min(lag.records, lag.end - offset) - 1))
     partition = None if group is None else group.state.partitions.get(stuck.place[:2])
     if group is None or partition is None:
         return stuck

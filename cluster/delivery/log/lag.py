@@ -7,20 +7,20 @@ Nothing is fetched from the archive: an archived record counts as old as the fir
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.log.group_rows import start_of
-from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.storage import acks, archive, bits, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
-from holdfast.storage.retries import State
+from holdfast.storage.retries import RetryRow, State
 from holdfast.storage.topics import TopicRow
 
 #: Topic id and partition.
@@ -43,6 +43,9 @@ class FlowLag(NamedTuple):
     parked: int  # of them
     looked: int  # rows read to compute this
     oldest_live_us: int  # as oldest_append_us, parked records aside
+    flow: bytes = b""  # the prefix of the group's rows in this partition
+    first: int = 0  # the floor, or the first record that retention has kept
+    is_ordered: bool = False  # by partition
 
 
 class LagReader:
@@ -94,7 +97,19 @@ class LagReader:
                 # Only a partition that comes from the definition can lack a floor.
                 assert definition is not None
                 floor = start_of(self._reader, definition, topic, key[1], late=late)
-            yield self._flow(name, topic, key, state, floor)
+            is_ordered = definition is None or definition.ordering == Ordering.PARTITION
+            yield self._flow(name, topic, key, state, floor, is_ordered=is_ordered)
+
+    def retries(self, lag: FlowLag) -> Iterator[tuple[int, RetryRow]]:
+        """Yield the offsets and rows of a partition's records that wait for another attempt or are parked."""
+        return retries.scan(self._reader, lag.flow, lag.first) if lag.retrying else iter(())
+
+    def oldest_except(self, lag: FlowLag, offsets: Collection[int]) -> int:
+        """Return the append time of a partition's oldest unsettled record but for some; 0: there is none."""
+        state = partitions.read_state(self._reader, *lag.key) if offsets else None
+        if state is None:
+            return lag.oldest_append_us
+        return self._oldest_live(lag.flow, lag.key, state, lag.first, offsets)
 
     def dead_letters(self, topic: TopicRow) -> Iterator[FlowLag]:
         """Yield the lag of each partition of a dead-letter topic: records neither redriven nor discarded."""
@@ -125,7 +140,16 @@ class LagReader:
             self._topics[topic_id] = topics.read(self._reader, topic_id)
         return self._topics[topic_id]
 
-    def _flow(self, group: str, topic: TopicRow, key: Key, state: PartitionState, floor: int) -> FlowLag:
+    def _flow(
+        self,
+        group: str,
+        topic: TopicRow,
+        key: Key,
+        state: PartitionState,
+        floor: int,
+        *,
+        is_ordered: bool = False,
+    ) -> FlowLag:
         reader = self._reader
         flow = flow_keys.flow_key(group, *key)
         row = flows.read(reader, group, *key)
@@ -165,14 +189,19 @@ class LagReader:
             len(parked),
             looked + retrying,
             live,
+            flow,
+            first,
+            is_ordered,
         )
 
-    def _oldest_live(self, flow: bytes, key: Key, state: PartitionState, first: int, parked: set[int]) -> int:
-        """Return the append time of the first record that is neither settled nor parked; one must exist."""
+    def _oldest_live(
+        self, flow: bytes, key: Key, state: PartitionState, first: int, skipped: Collection[int]
+    ) -> int:
+        """Return the append time of the first record that is neither settled nor skipped, or 0."""
         open_at = _first_open(self._reader, flow, first)
-        while open_at in parked:
+        while open_at in skipped:
             open_at = _first_open(self._reader, flow, open_at + 1)
-        return self._append_time(key, state, open_at)
+        return self._append_time(key, state, open_at) if open_at < state.next_offset else 0
 
     def _append_time(self, key: Key, state: PartitionState, offset: int) -> int:
         found = partitions.index_at(self._reader, *key, offset)

@@ -50,6 +50,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         seat_ms: the least time for which the member keeps its partitions after its stream breaks.
         concurrency: the number of records that the member handles at once.
         calls: the number of parallel calls if the member handles batches; otherwise 0.
+        call_ms: the time that the member has declared for one call, or 0.
         key_runs: the member may be sent several records of a key in one delivery.
         announces_suspects: the member extends the lease of a suspect when it begins that record alone.
         shares_process: the member announces suspects, and its process may have other handlers.
@@ -77,6 +78,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     seat_ms: int = 0
     concurrency: int = 1
     calls: int = 0
+    call_ms: int = 0
     key_runs: bool = False
     announces_suspects: bool = False
     shares_process: bool = False
@@ -165,6 +167,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         grace_ms=start.static_grace_ms if start.HasField("static_grace_ms") else None,
         concurrency=max(start.concurrency, 1),
         calls=min(start.calls, start.concurrency),
+        call_ms=start.call_timeout_ms,
         key_runs=start.key_runs,
         unsettled=start.unsettled,
         announces_suspects=start.announces_suspects,

@@ -63,6 +63,7 @@ class Session:
             id,
             credits=hello.credits,
             concurrency=hello.concurrency,
+            call_seconds=hello.call_ms / 1_000,
             whole_only=not hello.protocol,
             settles_whole=hello.by_calls,
             key_runs=hello.key_runs,

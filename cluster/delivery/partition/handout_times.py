@@ -1,8 +1,8 @@
-"""Remembers roughly when a member got each delivery, so that the leader can name a record that hangs."""
+"""Remembers roughly when a member could begin each delivery, so that the leader can name a hanging call."""
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 
 _MAX_MARKS = 48
 _RESOLUTION_S = 1.0
@@ -29,7 +29,13 @@ class HandoutTimes:
             at = min(range(1, len(marks) - 1), key=lambda i: ages[i - 1] / ages[i + 1])
             marks[at : at + 2] = [(marks[at][0], marks[at + 1][1])]
 
+    def restart(self, lease: int, now: float) -> None:
+        """Note the end of a call, for which the records of its lease and of later ones may have waited."""
+        del self._marks[bisect_left(self._marks, (lease,)) :]
+        self.note(lease, now)
+
     def of(self, lease: int) -> float | None:
-        """Return about when a lease began; None if it is older than the stream."""
-        at = bisect_right(self._marks, lease, key=lambda mark: mark[0])
-        return self._marks[at - 1][1] if at else None
+        """Return about when a lease began; None if it is older than the stream. Safe from any thread."""
+        marks = self._marks.copy()
+        at = bisect_right(marks, lease, key=lambda mark: mark[0])
+        return marks[at - 1][1] if at else None

@@ -14,6 +14,7 @@ from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol
 
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range, count
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.cluster.delivery.partition.load import Load
@@ -68,6 +69,8 @@ class Holder:
     credits: int = 0
     #: The member's number of parallel calls, times the size of its batches.
     concurrency: int = 1
+    #: The time that the member has declared for one call, or 0.
+    call_seconds: float = 0.0
     #: The member speaks protocol 0, and can read only stored batches.
     whole_only: bool = False
     #: The member settles a delivery as a whole, so it may have begun all its records.
@@ -99,6 +102,8 @@ class Holder:
     ages: Ages = field(default_factory=Ages)
     #: The approximate times of all deliveries, which let a diagnosis name a stuck record.
     handouts: HandoutTimes = field(default_factory=HandoutTimes)
+    #: The partition, offset and start of the member's oldest call on its previous stream.
+    resumed: tuple[PartitionKey, int, float] | None = None
     #: The member's prefetched bytes, if it limits them.
     load: Load = field(default_factory=Load)
     share: RetryShare = field(default_factory=RetryShare)
@@ -108,6 +113,12 @@ class Holder:
     def takes(self) -> bool:
         """Tell whether the holder may be sent another record."""
         return self.credits > 0 and not self.load.full(self.in_flight)
+
+    def began(self, key: PartitionKey, lease: Lease) -> float | None:
+        """Return about when the member could begin a lease, or None if that is not known."""
+        if self.resumed and not lease.lease and self.resumed[:2] == (key, lease.first):
+            return self.resumed[2]
+        return self.handouts.of(lease.lease)
 
 
 class Refused(NamedTuple):
@@ -150,6 +161,10 @@ class Leases(Protocol):
 
     def restore(self, lease: Lease) -> None:
         """Put back a lease that ``take`` or ``drop`` ended, possibly with another holder."""
+        ...
+
+    def copy(self, limit: int) -> list[Lease]:
+        """Return up to ``limit`` leases, each holder's older ones first; safe from any thread."""
         ...
 
     def __iter__(self) -> Iterator[Lease]:
@@ -246,6 +261,12 @@ class RunLeases:
         """Return the holders that have leases, in the order in which they got their first."""
         return list(self._runs)
 
+    def copy(self, limit: int) -> list[Lease]:
+        """Return up to ``limit`` leases, each holder's in ascending order; safe from any thread."""
+        return list(
+            islice((Lease(it, *run) for it, runs in self._runs.copy().items() for run in runs), limit)
+        )
+
     def __iter__(self) -> Iterator[Lease]:
         for holder, runs in self._runs.items():
             for run in runs:
@@ -310,6 +331,10 @@ class RecordLeases:
     def restore(self, lease: Lease) -> None:
         """Put back a lease that ``take`` or ``drop`` ended."""
         self.add(lease.holder, lease.first, lease.lease, lease.queue_id)
+
+    def copy(self, limit: int) -> list[Lease]:
+        """Return up to ``limit`` leases in the order of their delivery; safe from any thread."""
+        return [Lease(it[0], at, at + 1, it[1], it[2]) for at, it in islice(self.held.copy().items(), limit)]
 
     def __iter__(self) -> Iterator[Lease]:
         for offset, (holder, lease, queue_id) in self.held.items():

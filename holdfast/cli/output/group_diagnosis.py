@@ -18,6 +18,6 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "name": None if found.name is None else readable(found.name),
         "failing_share": found.failing_share,
         "error": found.error or None,
-        **attributes(found, "paused_members open_breakers held_up suspects"),
+        **attributes(found, "paused_members open_breakers held_up suspects stuck overdue_seconds status"),
         "place": found.place and {"topic": topic, "partition": partition, "offset": offset},
     }

@@ -26,6 +26,8 @@ from holdfast.v1 import bus_pb2
 
 #: Brokers accept no higher concurrency.
 _MAX_CONCURRENCY = 10_000
+#: A longer time for a call is sent as this one, which fits the message.
+_MAX_CALL_SECONDS = 1e9
 _MAX_GRACE = 86_400.0
 
 
@@ -45,6 +47,7 @@ class MemberCalls(Calls):
         max_in_flight: int = 1000,
         prefetch_bytes: int | None = PREFETCH_BYTES,
         concurrency: int = 1,
+        call_timeout: Duration | None = None,
         member_id: str | None = None,
         static_grace: Duration | None = None,
         name: str | None = None,
@@ -78,6 +81,8 @@ class MemberCalls(Calls):
             concurrency: how many records the program handles at once. ``max_lease`` costs up to this many
                 records an attempt. A crash costs an attempt only of a record that the member held alone: from
                 a record's second loss on, each crash quarters the number of such records that a member gets.
+            call_timeout: the seconds that the program may take for a record, if more than 5 minutes. The
+                record is not reported as stuck within this time. Nothing enforces the time.
             member_id: 1 to 64 characters of ``[A-Za-z0-9._-]``; the default is random. A member that returns
                 with the same id gets its partitions back. If two members have the same id, the newer one
                 stays.
@@ -111,6 +116,7 @@ class MemberCalls(Calls):
             max_in_flight=max_in_flight,
             prefetch_bytes=prefetch_bytes,
             concurrency=concurrency,
+            call_timeout=to_wait(call_timeout, "call_timeout"),
             member_id=member_id,
             static_grace=static_grace,
             name=name,
@@ -134,6 +140,7 @@ class MemberCalls(Calls):
         replay: bus_pb2.ReplayOffer | None = None,
         own_topics: bool = False,
         calls: int = 0,
+        call_timeout: float | None = None,
         key_runs: bool = False,
         announces_suspects: bool = False,
         is_only_handler: bool = False,
@@ -155,6 +162,7 @@ class MemberCalls(Calls):
             replay=replay,
             own_topics=own_topics,
             calls=calls,
+            call_timeout_ms=round(min(call_timeout or 0, _MAX_CALL_SECONDS) * 1000),
             key_runs=key_runs,
             announces_suspects=announces_suspects,
             is_only_handler=is_only_handler,

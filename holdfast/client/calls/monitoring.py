@@ -180,7 +180,7 @@ class MonitoringCalls(Calls):
         limit: int = 20,
         timeout: Duration | None = None,
     ) -> list[StuckRecord]:
-        """List the records that hold a group up, the longest first: key, since when, worker and error.
+        """List the records that have failed or are held for long: the stuck ones first, and then the oldest.
 
         Args:
             held_for: a record that has not failed counts when a member has held it for this long.

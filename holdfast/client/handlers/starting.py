@@ -154,6 +154,7 @@ class Starter:
             queues=True,
             concurrency=options.at_risk,
             calls=options.concurrency if options.batch else 0,
+            call_timeout=options.timeout and options.timeout + options.max_wait,
             member_id=member_id,
             static_grace=static_grace,
             lets_go=options.lets_go,

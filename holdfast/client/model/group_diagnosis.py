@@ -26,6 +26,7 @@ Bottleneck: TypeAlias = Literal[
     "failing",
     "unknown",
 ]
+RecordStatus: TypeAlias = Literal["running", "waiting", "retrying", "stuck"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +37,7 @@ class GroupDiagnosis:
         bottleneck: the cause of the wait. More workers help only with "workers" and "no members".
 
             * "none": no record waits.
-            * "no members": nobody works.
+            * "no members": nobody works, or nobody reads the topic of ``place``.
             * "workers": all handlers are busy.
             * "partitions": the group is ordered by partition, and each late partition has its own member.
             * "key": most records wait for others of the same key, ``name``.
@@ -61,6 +62,10 @@ class GroupDiagnosis:
         paused_members: the members that have paused delivery, for example because their breaker is open.
         open_breakers: the paused members that report an open breaker, as workers do from release 0.6 on.
         suspects: the records that are being checked, because two or more workers crashed with them.
+        stuck: the records that need a person.
+        overdue_seconds: the age of the oldest unsettled record that is not running, postponed, paused or
+            rate-limited. Brokers before release 0.8 give None.
+        status: for "record", the status of the record at ``place``, as in ``StuckRecord``.
     """
 
     group: str
@@ -80,6 +85,9 @@ class GroupDiagnosis:
     paused_members: int = 0
     open_breakers: int = 0
     suspects: int = 0
+    stuck: int = 0
+    overdue_seconds: float | None = None
+    status: RecordStatus | None = None
 
     @property
     def more_workers_help(self) -> bool:
@@ -128,6 +136,12 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_FAILING: "failing",
     groups_pb2.BOTTLENECK_RATE_LIMIT: "rate limit",
 }
+RECORD_STATUSES: dict[int, RecordStatus] = {
+    groups_pb2.RECORD_STATUS_RUNNING: "running",
+    groups_pb2.RECORD_STATUS_WAITING: "waiting",
+    groups_pb2.RECORD_STATUS_RETRYING: "retrying",
+    groups_pb2.RECORD_STATUS_STUCK: "stuck",
+}
 
 
 def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
@@ -151,6 +165,9 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         paused_members=message.paused_members,
         open_breakers=message.open_breakers,
         suspects=message.suspects,
+        stuck=message.stuck,
+        overdue_seconds=message.overdue_seconds if message.HasField("overdue_seconds") else None,
+        status=RECORD_STATUSES.get(message.status),
     )
 
 
@@ -176,6 +193,8 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
     match found.bottleneck:
         case "none":
             return "no record waits for a worker"
+        case "no members" if topic:
+            return f"no worker reads topic {topic}, which has {held_up} for the group: start one that does"
         case "no members":
             return f"{waiting} {wait}, and the group has no members: start a worker"
         case "workers":
@@ -192,6 +211,9 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
             return f"{held_up} of {name} wait for the group's limits"
         case "rate limit":
             return f"{waiting} {wait} for the group's rate limit"
+        case "record" if found.status in ("running", "waiting"):
+            why = "is running within its time" if found.status == "running" else "its handler has postponed"
+            return f"{waiting} {wait} for {format_place(topic, partition, offset)}, which {why}"
         case "record":
             return (
                 f"{held_up} or more wait for {format_place(topic, partition, offset)}, which failed, "

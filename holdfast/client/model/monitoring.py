@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from holdfast.client.model.group_diagnosis import RECORD_STATUSES, RecordStatus
 from holdfast.client.model.groups import RetryingRecord, from_retry
 from holdfast.client.model.times import moment
 from holdfast.v1 import monitoring_pb2 as pb
@@ -133,11 +134,13 @@ class StuckRecord:
 
     Attributes:
         key: its first 256 bytes. None: the record has no key, or the caller may not consume its topic.
-        since: when it first failed or, without a failure, when the member got it.
+        since: when it first failed or, without a failure, when the member could begin it.
         member: the one that holds it, or else the one with which it failed last. Empty: the leader has
             changed since, or all members have left.
         retry: its attempts and errors. With None, it has not failed.
         held_up: later records of its key or partition that wait for it, as far as the leader has read.
+        status: "running" within its declared time, "waiting" for the time that its handler has named,
+            "retrying" after a failure, or "stuck", which alone needs a person. Brokers before 0.8 give None.
     """
 
     topic: str
@@ -148,6 +151,7 @@ class StuckRecord:
     member: str
     retry: RetryingRecord | None
     held_up: int
+    status: RecordStatus | None = None
 
 
 def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
@@ -240,4 +244,5 @@ def from_stuck_record(message: pb.StuckRecord) -> StuckRecord:
         message.member,
         from_retry(message.retry) if message.HasField("retry") else None,
         message.held_up,
+        RECORD_STATUSES.get(message.status),
     )

@@ -61,6 +61,7 @@ class Channel(virtual.Channel):
         self._prefetch = Prefetch(self._readers, connection.wake)
         #: A worker sets this to the size of its pool.
         self.concurrency: int | None = None
+        self.time_limit: float | None = None
 
     def close(self) -> None:
         if not self.closed and not self.connection.inherited:
@@ -250,7 +251,12 @@ class Channel(virtual.Channel):
         else:
             group, prefetch = self._queues.prepare_worker(queue), self.qos.prefetch_count
             self._readers[queue] = QueueReader(
-                self._queues.bus, group, prefetch, self.connection.wake, concurrency=self.concurrency
+                self._queues.bus,
+                group,
+                prefetch,
+                self.connection.wake,
+                concurrency=self.concurrency,
+                call_timeout=self.time_limit,
             )
             if len(self._readers) == 2:
                 self._prefetch.watch()

@@ -58,6 +58,7 @@ class QueueReader(Reader):
         wake: Callable[[], None],
         *,
         concurrency: int | None = 1,
+        call_timeout: float | None = None,
         definition: GroupDefinition | None = None,
     ) -> None:
         super().__init__(wake)
@@ -72,6 +73,7 @@ class QueueReader(Reader):
             max_in_flight=_limited(prefetch),
             # Below feature level 7, a crash costs this many tasks an attempt. Without a pool, all may run.
             concurrency=_limited(concurrency or prefetch),
+            call_timeout=call_timeout,
             give_up_after=None,
             on_event=self._log,
         )

@@ -35,6 +35,9 @@ class WorkerStep(bootsteps.StartStopStep):
             return
         worker, channel = consumer.controller, consumer.task_consumer.channel
         channel.concurrency = getattr(worker, "max_concurrency", None) or worker.concurrency
+        # The brokers cannot tell tasks apart, so the longest limit counts for all.
+        limited = (worker, *consumer.app.tasks.values())
+        channel.time_limit = max(it.time_limit or it.soft_time_limit or 0 for it in limited) or None
         if consumer.event_dispatcher:
             consumer.event_dispatcher.connection.transport.carries_events = True
         # Only the brokers see the last attempt of a task that kills its whole worker, so workers read

@@ -9,6 +9,7 @@ from typing import Literal
 from fastapi import APIRouter, Request, Response
 
 from holdfast.errors import AlreadySettledError
+from holdfast.operations.checkup import groups_on_time
 from holdfast.operations.records import Labeller
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages.actions import finish
@@ -33,7 +34,10 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
     """List the groups, the one furthest behind first."""
     q, topic, skip = form.text("q"), form.text("topic"), form.whole("skip") or 0
     summary = await bus.summary(q, topic=topic, skip=skip, limit=PAGE_SIZE)
-    return page(request, "groups.html", summary=summary, q=q, topic=topic, skip=skip, size=PAGE_SIZE)
+    on_time = await groups_on_time(bus, summary)
+    return page(
+        request, "groups.html", summary=summary, on_time=on_time, q=q, topic=topic, skip=skip, size=PAGE_SIZE
+    )
 
 
 @router.get("/{name}")

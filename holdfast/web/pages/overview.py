@@ -29,4 +29,5 @@ async def overview(request: Request, bus: Bus) -> Response:
         elections=found.activity.elections[::-1][:_ELECTIONS],
         plots=plots_of(found.activity.samples, found.space.quota),
         behind=found.behind,
+        on_time=found.on_time,
     )

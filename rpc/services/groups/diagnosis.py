@@ -31,7 +31,7 @@ class GroupDiagnosisService(Service):
         live = self._node.groups.host().live
         group = live.groups.get(name)
         with self._store.read() as reader:
-            found = diagnose(reader, name, group, live.now)
+            found = diagnose(reader, name, group, live.now, self._bridge.stamp_us())
         if group is not None and (found.HasField("name") or found.error):
             # The name is a key or a header of a record in one of these topics, and an error may quote one.
             topics = {partition.flow.topic for partition in group.state.partitions}

@@ -28,7 +28,7 @@ class StuckRecordService(Service):
     async def list_stuck(
         self, request: pb.ListStuckRecordsRequest, timeout: float
     ) -> pb.ListStuckRecordsResponse:
-        """Return the records that have been stuck longest.
+        """Return the records that have failed or are held for long, the stuck ones first.
 
         Raises:
             UnknownGroupError: there is none of this name.
@@ -56,12 +56,14 @@ class StuckRecordService(Service):
             return pb.ListStuckRecordsResponse(records=[self._describe(reader, each) for each in found])
 
     def _describe(self, reader: Reader, stuck: Stuck) -> pb.StuckRecord:
-        topic_id, partition, offset = stuck.place
-        message = pb.StuckRecord(since_us=stuck.since_us, member=stuck.member, held_up=stuck.held_up)
-        message.place.topic, message.place.partition, message.place.offset = stuck.topic, partition, offset
+        name, (topic_id, partition, offset) = stuck.lag.topic, stuck.place
+        message = pb.StuckRecord(
+            since_us=stuck.since_us, member=stuck.member, held_up=stuck.held_up, status=stuck.status
+        )
+        message.place.topic, message.place.partition, message.place.offset = name, partition, offset
         if stuck.retry is not None:
-            fill_retry(message.retry, stuck.topic, stuck.place, stuck.retry)
-        if not self._policy.shows(Need("consume", "topic", stuck.topic)):
+            fill_retry(message.retry, name, stuck.place, stuck.retry)
+        if not self._policy.shows(Need("consume", "topic", name)):
             hide_errors(message.retry)
             return message
         topic = topics.read(reader, topic_id)
