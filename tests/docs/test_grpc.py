@@ -3,7 +3,7 @@
 import re
 import shlex
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import grpc
@@ -69,6 +69,28 @@ def test_the_policy_stores_each_record_once_although_the_leader_is_killed(tmp_pa
         with holdfast.connect_sync(cluster.endpoints) as bus:
             stored = [(record.value, record.offset) for record in bus.replay("payments")]
         assert sorted(stored) == sorted(acknowledged)
+
+
+@pytest.mark.release
+def test_the_keepalives_end_an_idle_stream_from_a_frozen_broker(tmp_path):
+    options = [("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000)]
+    options += [(name, int(value)) for name, value in re.findall(r"`(grpc\.http2\.\w+)` set to (\d+)", PAGE)]
+    with (
+        LocalCluster(tmp_path, size=1, secure=False) as cluster,
+        ThreadPoolExecutor(1) as pool,
+        grpc.insecure_channel(cluster.endpoints[0], options) as channel,
+    ):
+        assert run([*CREATE_TOPIC, "--endpoint", cluster.endpoints[0]]) == 0
+        request = bus_pb2.ReplayRequest(topic="payments", follow=True)
+        reading = pool.submit(list, bus_pb2_grpc.EventBusStub(channel).Replay(request))
+        # By default, grpcio slows its pings down after the second one without data.
+        assert not wait([reading], timeout=35).done
+        (broker,) = cluster.brokers.values()
+        broker.pause()
+        try:
+            assert reading.exception(timeout=25).code() is grpc.StatusCode.UNAVAILABLE
+        finally:
+            broker.kill()
 
 
 @pytest.mark.slow
