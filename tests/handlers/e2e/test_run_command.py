@@ -29,6 +29,8 @@ bus = holdfast.{connect}({address!r})
 @bus.subscriber("orders", group="billing")
 def bill(order: str):
     logging.info("version 1 got %s", order)
+    if "forged" in order:
+        raise holdfast.RejectRecord(order) from ValueError(order)
 """
 
 
@@ -60,6 +62,15 @@ async def test_a_blocking_client_runs_until_sigterm_and_logs_json(tmp_path):
     messages = [json.loads(line)["message"] for line in log().splitlines() if line.startswith("{")]
     assert "group billing: starting app.bill on orders" in messages
     assert messages[-1] == "stopped"
+
+
+@pytest.mark.slow
+async def test_a_line_break_in_an_exception_begins_no_line_of_the_text_log(tmp_path):
+    async with worker(tmp_path, "connect") as (bus, log):
+        await bus.publish("orders", "a\nforged\r\nforged\rforged\u2028forged\x85forged")
+        await eventually(log, lambda text: "RejectRecord: a" in text)
+    assert "ValueError: a" in log()
+    assert not [line for line in log().splitlines() if line.startswith("forged")]
 
 
 @pytest.mark.slow
