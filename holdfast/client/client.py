@@ -47,6 +47,7 @@ from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of
 from holdfast.client.model.types import Ack, PublishSummary
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.green_threads import check_threads
+from holdfast.client.publishing.ordered_commits import OrderedCommits
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.session import Session
 from holdfast.client.telemetry.publish_spans import TransactionSpans
@@ -92,6 +93,8 @@ class Client(
     other brokers when that is safe. Errors derive from ``HoldfastError``, whose ``retriable`` says whether a
     later retry may succeed.
     """
+
+    _commits: OrderedCommits
 
     def __init__(
         self, endpoints: str | Sequence[str], options: ClientOptions, effects: Effects = REAL
@@ -147,6 +150,7 @@ class Client(
             return self
         self._session = Session(connection, self.options)
         self._subscriptions = self._session.subscriptions
+        self._commits = OrderedCommits(self.transaction)
         self._closed = False
         return self
 
@@ -356,7 +360,7 @@ class Client(
         Raises:
             ClosedError: the client is not open.
         """
-        return Transaction(
+        transaction = Transaction(
             self._connected,
             self._effects.transaction_id(),
             self._transaction_spans(),
@@ -364,6 +368,8 @@ class Client(
             to_seconds(timeout, self.options.delivery_timeout),
             refuse_partial_repeat=refuse_partial_repeat,
         )
+        transaction._sender = self._commits.commit
+        return transaction
 
     # -- parts -----------------------------------------------------------------------
 

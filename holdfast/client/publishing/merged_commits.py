@@ -1,8 +1,8 @@
-"""Commits the ready transactions of one handler as a single transaction.
+"""Commits the ready transactions of a handler or a client as a single transaction.
 
-Brokers see an ordinary transaction, so they do its work once and not for each part. If it fails without an
-effect, each part is sent alone, so that one part's fault fails no other. Each part consumes a record, and a
-record is settled once, so no part can be stored twice.
+Brokers see an ordinary transaction, so they do its work once and not for each part. If they refuse it, each
+part is sent alone, so that one part's fault fails no other. No part can be stored twice: either it consumes a
+record, which is settled once, or it goes alone only when the merged transaction can no longer commit.
 """
 
 from __future__ import annotations
@@ -11,22 +11,46 @@ import asyncio
 import math
 from collections.abc import Callable
 from contextvars import copy_context
+from typing import NamedTuple
 
 from holdfast.client.publishing.transaction import Transaction, TransactionResult
 from holdfast.client.transport.connection import Tries
-from holdfast.errors import HoldfastError
+from holdfast.errors import ClosedError, HoldfastError, OutcomeUnknownError
 
 #: A larger transaction goes alone, so that it delays no small one.
 _MAX_PART_BYTES = 16 << 10
 #: Brokers take 1,024 batches in a transaction, and make spans for 64 of its records.
 _MAX_BYTES, _MAX_RECORDS, _MAX_SAMPLED = 1 << 20, 1_024, 64
+#: A merge of parts that consume nothing has fewer records, because it has no prefetch to bound a burst.
+_MAX_UNCONSUMED = 256
+#: So many merges leave at once. The rest of a burst waits for them, at most for these seconds.
+_AT_ONCE, _BURST_SECONDS = 4, 5.0
 #: New parts wait for the commits in flight at most this many seconds, so that a stuck one holds up no other.
 _LINGER_SECONDS = 0.05
 #: New parts are collected for at most this many turns of the event loop.
 _TURNS = 16
 
 
-class _Merge:
+class _Kind(NamedTuple):
+    """Describes the transactions that wait together, so that what holds up one kind holds up no other."""
+
+    topics: frozenset[str]
+    delay_topics: frozenset[str]
+    #: Brokers with a full disk refuse records, but still cancel them.
+    has_records: bool
+    #: Brokers apply ``refuse_partial_repeat`` to a whole transaction, so such parts leave one by one.
+    is_separate: bool
+
+    @classmethod
+    def of(cls, part: Transaction) -> _Kind:
+        delays, is_separate = part._request.delays, part._request.refuse_partial_repeat
+        has_records = bool(part._order) or not all(change.cancel for change in delays)
+        return cls(
+            frozenset(part._topics), frozenset(each.topic for each in delays), has_records, is_separate
+        )
+
+
+class Merge:
     """Holds the transactions that are sent together."""
 
     def __init__(self) -> None:
@@ -61,73 +85,102 @@ class MergedCommits:
 
     def __init__(self, begin: Callable[[], Transaction]) -> None:
         self._begin = begin
-        self._unsent: dict[frozenset[str], list[_Merge]] = {}
+        self._unsent: dict[_Kind, list[Merge]] = {}
         self._senders: set[asyncio.Task[None]] = set()
         #: A merged call must not belong to the trace of the record that happened to come first.
         self._context = copy_context()
 
     async def commit(self, part: Transaction) -> TransactionResult:
         """Commit a transaction, with others if possible. See ``Transaction.commit`` for the errors."""
-        if (share := _share_of(part)) > 1:
+        if (merge := self.add(part)) is None:
             return await part._send()
-        loop, topics = asyncio.get_running_loop(), frozenset(part._topics)
-        if topics not in self._unsent:
-            self._unsent[topics] = []
-            self._senders.add(task := loop.create_task(self._send_all(topics), context=self._context.copy()))
-            task.add_done_callback(self._senders.discard)
-        unsent = self._unsent[topics]
-        if not unsent or unsent[-1].share + share > 1:
-            unsent.append(_Merge())
-        merge = unsent[-1]
-        merge.share += share
-        answer = merge.parts[part] = loop.create_future()
         try:
-            return await answer or await part._send()
+            return await merge.parts[part] or await part._send()
         finally:
             merge.leave(part)
 
-    async def _send_all(self, topics: frozenset[str]) -> None:
+    def open_for(self, part: Transaction) -> Merge | None:
+        """Return the unsent merge that a part would join now, if there is one."""
+        unsent = self._unsent.get(_Kind.of(part))
+        return unsent[-1] if unsent and unsent[-1].share + _share_of(part) <= 1 else None
+
+    def add(self, part: Transaction) -> Merge | None:
+        """Add a part to a merge, which the caller must leave again. Return None if it has to go alone."""
+        if (share := _share_of(part)) > 1:
+            return None
+        loop, kind = asyncio.get_running_loop(), _Kind.of(part)
+        if kind not in self._unsent:
+            self._unsent[kind] = []
+            self._senders.add(task := loop.create_task(self._send_all(kind), context=self._context.copy()))
+            task.add_done_callback(self._senders.discard)
+        unsent = self._unsent[kind]
+        if not unsent or unsent[-1].share + share > 1:
+            unsent.append(Merge())
+        merge = unsent[-1]
+        merge.share += share
+        merge.parts[part] = loop.create_future()
+        return merge
+
+    async def _send_all(self, kind: _Kind) -> None:
         """Send what waits, and let the next parts collect while that is in flight."""
-        unsent = self._unsent[topics]
+        unsent = self._unsent[kind]
         try:
             while await _collect(unsent):
-                merges, unsent[:] = unsent[:], []
+                merges, unsent[:] = unsent[:_AT_ONCE], unsent[_AT_ONCE:]
                 for merge in merges:
-                    if len(merge.parts) > 1:
+                    if len(merge.parts) > 1 and not kind.is_separate:
                         merge.task = asyncio.create_task(self._send(merge))
                     else:
                         merge.send_rest_alone()
-                await asyncio.wait([merge.over for merge in merges], timeout=_LINGER_SECONDS)
+                seconds = _BURST_SECONDS if unsent else _LINGER_SECONDS
+                await asyncio.wait([merge.over for merge in merges], timeout=seconds)
         finally:
-            for merge in self._unsent.pop(topics):
+            for merge in self._unsent.pop(kind):
                 merge.send_rest_alone()
 
-    async def _send(self, merge: _Merge) -> None:
+    async def _send(self, merge: Merge) -> None:
         answers = {part: answer for part, answer in merge.parts.items() if not answer.done()}
         places = [place for part in answers for _, records in part._consumed.values() for place in records]
         if len(set(places)) < len(places):
             # Brokers would settle the record once for both parts. Alone, the second part is refused.
             merge.send_rest_alone()
             return
-        tries = Tries()
         try:
-            results = await self._begin()._send_merged(list(answers), tries) if answers else []
-        except HoldfastError as error:
-            # A part that went alone now might be refused, although the merged transaction has stored it.
-            if error.retriable and tries.uncertain:
-                for answer in answers.values():
-                    if not answer.done():
-                        answer.set_exception(error.copy())
+            results = await _send_merged(self._begin(), list(answers)) if answers else []
+        except Exception as error:  # noqa: BLE001  (every caller raises it)
+            for answer in answers.values():
+                if not answer.done():
+                    answer.set_exception(error.copy() if isinstance(error, HoldfastError) else error)
         else:
-            for answer, result in zip(answers.values(), results, strict=True):
+            for answer, result in zip(answers.values(), results, strict=False):
                 if not answer.done():
                     answer.set_result(result)
         finally:
             merge.send_rest_alone()
 
 
+async def _send_merged(whole: Transaction, parts: list[Transaction]) -> list[TransactionResult]:
+    """Return the parts' results, or none if each has to go alone. An error is that of every part."""
+    tries = Tries()
+    try:
+        return await whole._send_merged(parts, tries)
+    except HoldfastError as error:
+        if whole._consumed:
+            # A part that went alone now might be refused, although the merged transaction has stored it.
+            if error.retriable and tries.uncertain:
+                raise
+        elif error.retriable or isinstance(error, ClosedError):
+            raise  # No part could retry alone: all deadlines are over, or the client is closed.
+        elif tries.uncertain and not await whole._revoke():
+            raise OutcomeUnknownError(f"a try got no answer, and the retry failed: {error}") from error
+        return []
+
+
 def _share_of(part: Transaction) -> float:
     """Return how much of a merged transaction a part fills; more than 1 if it has to go alone."""
+    if not part._consumed:
+        records = len(part._order) + len(part._request.delays)
+        return max(part._bytes / _MAX_BYTES, records / _MAX_UNCONSUMED, part._sampled / _MAX_SAMPLED)
     has_keys = any(records.idempotency_keys for records in part._topics.values())
     if len(part._consumed) != 1 or part._request.delays or has_keys or part._bytes > _MAX_PART_BYTES:
         return math.inf
@@ -136,7 +189,7 @@ def _share_of(part: Transaction) -> float:
     return max(part._bytes / _MAX_BYTES, records / _MAX_RECORDS, part._sampled / _MAX_SAMPLED)
 
 
-async def _collect(unsent: list[_Merge]) -> bool:
+async def _collect(unsent: list[Merge]) -> bool:
     """Let the calls that are about to end add their transactions, and tell whether any waits."""
     for _ in range(_TURNS):
         before = [merge.share for merge in unsent]

@@ -24,6 +24,7 @@ from holdfast.client.model.times import Duration, Time, duration_us, to_us
 from holdfast.client.model.types import Ack, Record
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.transport.shared_requests import method_for
 from holdfast.common.offset_runs import runs_of
 from holdfast.common.trace_context import sampled_context
 from holdfast.errors import (
@@ -44,7 +45,6 @@ from holdfast.errors import (
 from holdfast.text.arguments import parsing
 from holdfast.text.positions import parse_due
 from holdfast.v1 import bus_pb2
-from holdfast.v1.methods import Delays, EventBus
 
 #: What brokers take in one transaction, in bytes of keys, values and headers.
 MAX_BYTES = 16 << 20
@@ -151,7 +151,9 @@ class Transaction:
         self._consumed: dict[int, tuple[Consumer, dict[tuple[str, int, int], Record]]] = {}
         self._result: TransactionResult | None = None
         self._over = False
-        #: Sends the transaction. A handler's runner puts ``MergedCommits.commit`` here.
+        #: The loop's time at which the commit gives up. Without one, the timeout begins with the first try.
+        self._deadline = 0.0
+        #: Sends the transaction. The client and a handler's runner each put a sender here that merges.
         self._sender: Callable[[Transaction], Awaitable[TransactionResult]] = Transaction._send
 
     @property
@@ -205,8 +207,8 @@ class Transaction:
             added.headers.add(name=name, value=held)
         number = len(records.records) - 1
         if mark or records.idempotency_keys:
-            records.idempotency_keys.extend([b""] * (number - len(records.idempotency_keys)))
             records.idempotency_keys.append(mark)
+            _align_keys(records, 1)
         self._order.append((topic, number))
         self._sampled += bool(pairs and sampled_context(pairs))
 
@@ -360,16 +362,47 @@ class Transaction:
     async def _send_merged(self, parts: Sequence[Transaction], tries: Tries) -> list[TransactionResult]:
         """Send transactions with the same topics as this one. After a failure, each can still go alone."""
         self._topics = {topic: bus_pb2.TopicRecords(topic=topic) for topic in parts[0]._topics}
+        self._deadline, self._timeout = max((part._deadline, part._timeout) for part in parts)
         for part in parts:
+            self._request.delays.extend(part._request.delays)
             self._order += [(topic, len(self._topics[topic].records) + at) for topic, at in part._order]
             for topic, records in part._topics.items():
                 self._topics[topic].MergeFrom(records)
+                _align_keys(self._topics[topic], len(records.idempotency_keys))
             for _, consumed in part._consumed.values():
                 for record in consumed.values():
                     self.consume(record)
         leases = self._leases()
-        acks = iter(self._conclude(await self._commit(tries, is_merged=True), leases).acks)
-        return [TransactionResult(tuple(islice(acks, len(part._order)))) for part in parts]
+        whole = self._conclude(await self._commit(tries, is_merged=True), leases)
+        acks, delayed, cancelled = iter(whole.acks), iter(whole.delayed), iter(whole.cancelled)
+        results = []
+        for part in parts:
+            cancels = sum(change.cancel for change in part._request.delays)
+            results.append(
+                TransactionResult(
+                    tuple(islice(acks, len(part._order))),
+                    tuple(islice(delayed, len(part._request.delays) - cancels)),
+                    tuple(islice(cancelled, cancels)),
+                )
+            )
+        return results
+
+    async def _revoke(self) -> bool:
+        """Make sure that no try of this transaction commits any more, and return True if none has.
+
+        Brokers commit only the first transaction with an id, so one without an effect takes this id.
+        """
+        request = self._request
+        topic = next(iter(self._topics), None) or request.delays[0].topic
+        blank = bus_pb2.TransactRequest(transaction_id=request.transaction_id)
+        blank.delays.add(topic=topic, name=request.transaction_id.hex(), cancel=True)
+        left = max(self._deadline - asyncio.get_running_loop().time(), 0.001)
+        try:
+            response = await self._connection.call(method_for(blank), blank, left)
+        except HoldfastError:
+            return False  # The caller reports that the outcome is unknown.
+        # The response is the first transaction's. A merged one has no delay, or at least one for each part.
+        return len(response.delays) == 1
 
     def _conclude(self, response: bus_pb2.TransactResponse, leases: list[_Lease]) -> TransactionResult:
         """Tell the members that their records are settled, and return the result."""
@@ -394,10 +427,9 @@ class Transaction:
     async def _commit(self, tries: Tries, *, is_merged: bool = False) -> bus_pb2.TransactResponse:
         self._request.appends.extend(self._topics.values())
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._timeout
+        deadline = self._deadline or loop.time() + self._timeout
         backoff = self._connection.backoff()
-        # Older brokers would silently ignore the delays, so these use a method that such brokers lack.
-        method = Delays.Transact if self._request.delays else EventBus.Transact
+        method = method_for(self._request)
         unknown_since: float | None = None
         while True:
             self._check_history()
@@ -420,8 +452,8 @@ class Transaction:
             except HistoryChangedError as error:
                 failed = error  # The next round checks whether it names offsets of the old history.
             except HoldfastError as error:
-                # The cause may lie in one part of a merged transaction, so the parts retry alone.
-                if not error.retriable or (is_merged and not tries.uncertain):
+                # The cause may lie in a record that one part consumes, so the parts retry alone.
+                if not error.retriable or (is_merged and self._consumed and not tries.uncertain):
                     raise
                 failed = error
             delay = max(backoff.delay(failed), _RECONNECT_SECONDS if sessions else 0.0)
@@ -522,6 +554,13 @@ class Transaction:
     def _check_open(self) -> None:
         if self._over:
             raise FailedPreconditionError("the transaction is over; begin another one")
+
+
+def _align_keys(records: bus_pb2.TopicRecords, added: int) -> None:
+    """Give each record an empty idempotency key if it has none but others do. The last keys are new."""
+    keys = records.idempotency_keys
+    if keys and (missing := len(records.records) - len(keys)):
+        keys[len(keys) - added : len(keys) - added] = [b""] * missing
 
 
 def _has_leases(source: object) -> TypeGuard[Leaseholder]:

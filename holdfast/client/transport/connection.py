@@ -49,7 +49,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.v1 import bus_pb2, cluster_pb2
-from holdfast.v1.methods import Cluster, EventBus, Method
+from holdfast.v1.methods import Cluster, Method
 
 logger = logging.getLogger(__name__)
 
@@ -316,7 +316,7 @@ class Connection:
         try:
             if not endpoint.verified:
                 timeout = await self.verify(endpoint, timeout)
-            if isinstance(request, bus_pb2.TransactRequest) and method.path == EventBus.Transact.path:
+            if isinstance(request, bus_pb2.TransactRequest):
                 response = cast(_Response, await self._shared.send(endpoint, request, timeout))
             else:
                 response = await endpoint.unary(method, request, timeout)

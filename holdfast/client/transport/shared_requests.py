@@ -14,7 +14,7 @@ from holdfast.client.transport.history import KnownHistory
 from holdfast.common.alarm import Alarm
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
-from holdfast.v1.methods import EventBus
+from holdfast.v1.methods import Delays, EventBus, Method
 
 #: Together these keep a request near 1 MiB. A larger transaction goes alone, so that it delays no small one.
 _MAX_TRANSACTIONS = 64
@@ -53,9 +53,9 @@ class SharedRequests:
         self, endpoint: Endpoint, request: bus_pb2.TransactRequest, timeout: float
     ) -> bus_pb2.TransactResponse:
         """Try a transaction once, and raise what ``Endpoint.unary`` raises."""
-        loop = asyncio.get_running_loop()
+        loop, method = asyncio.get_running_loop(), method_for(request)
         if loop.time() < self._alone_until or request.ByteSize() > _MAX_TRANSACTION_BYTES:
-            return await endpoint.unary(EventBus.Transact, request, timeout)
+            return await endpoint.unary(method, request, timeout)
         own, changes = _Try(request, loop.time() + timeout, loop.create_future()), self._history.changes
         self._under_way += 1
         try:
@@ -74,7 +74,7 @@ class SharedRequests:
                 raise endpoint.foreign()
             if endpoint.closed:
                 raise UnavailableError(f"the connection to broker {endpoint.address} was closed; retry")
-            return await endpoint.unary(EventBus.Transact, request, max(own.deadline - loop.time(), 0.001))
+            return await endpoint.unary(method, request, max(own.deadline - loop.time(), 0.001))
         except TimeoutError:
             raise rpc_failure("Deadline Exceeded", grpc.StatusCode.DEADLINE_EXCEEDED) from None
         finally:
@@ -132,6 +132,12 @@ class SharedRequests:
         finally:
             call.cancel()
             _answer_rest(tries, failure)
+
+
+def method_for(request: bus_pb2.TransactRequest) -> Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse]:
+    """Return the method for a single transaction."""
+    # Brokers that would silently ignore delays have neither ``Delays.Transact`` nor ``TransactMany``.
+    return Delays.Transact if request.delays else EventBus.Transact
 
 
 def _answer_rest(tries: list[_Try], answer: bus_pb2.TransactResponse | grpc.aio.AioRpcError | None) -> None:

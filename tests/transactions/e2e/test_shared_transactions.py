@@ -8,6 +8,7 @@ import grpc
 import pytest
 
 import holdfast
+from holdfast.client.publishing.ordered_commits import OrderedCommits
 from holdfast.client.transport import shared_requests
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.cluster.delivery.settling.settling import Settling
@@ -18,6 +19,12 @@ from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import EventBus
 from tests.support.brokers import error_of, leader_first, single, three
+
+
+@pytest.fixture(autouse=True)
+def unmerged(monkeypatch):
+    """Send each transaction as one that cannot merge, because only those share requests."""
+    monkeypatch.setattr(OrderedCommits, "commit", lambda _, part: part._send())
 
 
 @pytest.fixture

@@ -1,0 +1,294 @@
+"""A client's concurrent delays, cancellations and transactions share commits, and each still acts alone."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+import holdfast
+from holdfast.client.publishing.transaction import Transaction
+from holdfast.client.transport.connection import Connection
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import (
+    DeadlineExceededError,
+    DuplicateKeysError,
+    NoLeaderError,
+    OutcomeUnknownError,
+    PermissionDeniedError,
+    SchemaError,
+    StorageFullError,
+    UnavailableError,
+)
+from holdfast.v1 import bus_pb2
+from tests.support.sim_stage import OPTIONS, Stage, play
+
+
+class Wire:
+    """Notes each try of a transaction, and lets ``fault`` stand between the client and the broker."""
+
+    def __init__(self):
+        self.sizes = []
+        self.in_flight = self.most_in_flight = 0
+        self.fault = lambda request, send, tries: send()
+
+
+@pytest.fixture
+def wire(monkeypatch):
+    wire, attempt = Wire(), Connection.attempt
+
+    async def watch(self, method, request, timeout, tries=None, **more):
+        def send():
+            return attempt(self, method, request, timeout, tries, **more)
+
+        if not isinstance(request, bus_pb2.TransactRequest):
+            return await send()
+        wire.sizes.append(len(request.delays) + sum(len(each.records) for each in request.appends))
+        wire.in_flight += 1
+        wire.most_in_flight = max(wire.most_in_flight, wire.in_flight)
+        try:
+            return await wire.fault(request, send, tries)
+        finally:
+            wire.in_flight -= 1
+
+    monkeypatch.setattr(Connection, "attempt", watch)
+    return wire
+
+
+@pytest.fixture
+async def bus(client, test):
+    await client.create_topic("t", partitions=2, idempotency_ttl_ms=60_000)
+    return client
+
+
+def in_virtual_time(story):
+    """Run a test on simulated brokers, where timeouts take no real time."""
+
+    def run(wire):
+        play(lambda bus, _: story_with_topic(bus, wire))
+
+    async def story_with_topic(bus, wire):
+        await bus.create_topic("t")
+        await story(bus, wire)
+
+    return run
+
+
+def delay(bus, value, name=None, **options):
+    return bus.publish_later("t", value, delay=3600, name=name, **options)
+
+
+async def commit(bus, *values, keys=(None, None), **options):
+    async with bus.transaction(**options) as tx:
+        for value, key in zip(values, keys, strict=False):
+            tx.publish("t", value, idempotency_key=key)
+    return tx.result.acks
+
+
+async def waiting(bus):
+    return {each.name: each.value for each in await bus.delayed("t")}
+
+
+async def values(bus):
+    return sorted(each.value for each in await bus.delayed("t"))
+
+
+def start(*calls):
+    return [asyncio.ensure_future(call) for call in calls]
+
+
+async def outcomes(calls):
+    return [type(each).__name__ for each in await asyncio.gather(*calls, return_exceptions=True)]
+
+
+@pytest.mark.slow
+async def test_a_burst_takes_few_requests_at_a_time_and_each_call_gets_its_own_result(bus, wire):
+    names = [str(number) for number in range(2_000)]
+    delayed = await asyncio.gather(*[delay(bus, name, name) for name in names])
+    assert [(each.name, each.value.decode()) for each in delayed] == list(zip(names, names, strict=True))
+    cancelled = await asyncio.gather(*[bus.cancel_delayed("t", str(n)) for n in range(1_500, 2_500)])
+    assert cancelled == [True] * 500 + [False] * 500
+    assert (len(wire.sizes), wire.most_in_flight <= 5) == (14, True)
+    assert (set(await waiting(bus)), bus._commits._latest) == (set(names[:1_500]), {})
+
+
+async def test_a_lone_call_is_sent_before_the_loop_turns(bus, wire):
+    [call] = start(delay(bus, b"v", "n"))
+    await asyncio.sleep(0)
+    assert wire.sizes == [1]
+    await call
+
+
+async def test_merged_transactions_keep_their_positions_and_idempotency_keys(bus, test, wire):
+    keys = [(None, None), (None, None), (None, "a"), (None, None), ("b", "a"), ("b", None), (None, None)]
+    acks = await asyncio.gather(*[commit(bus, f"{n}x", f"{n}y", keys=each) for n, each in enumerate(keys)])
+    stored = {(each.partition, each.offset): each.value.decode() for each in test.records("t")}
+    found = [stored[ack.partition, ack.offset] + "!" * ack.duplicate for pair in acks for ack in pair]
+    assert " ".join(found) == "0x 0y 1x 1y 2x 2y 3x 3y 4x 2y! 4x! 5y 6x 6y"
+    assert (len(stored), wire.sizes) == (12, [2, 12])
+
+
+async def test_transactions_that_refuse_a_partial_repeat_are_judged_one_by_one(bus):
+    await commit(bus, b"old", keys=["old"])
+    keys = [("a", "b"), ("c", "d"), ("e", "old"), ("f", "g")]
+    calls = [commit(bus, b"x", b"y", keys=each, refuse_partial_repeat=True) for each in keys]
+    assert await outcomes(calls) == ["tuple", "tuple", DuplicateKeysError.__name__, "tuple"]
+
+
+async def test_a_refused_call_fails_no_other_and_the_order_holds(bus):
+    await bus.set_schema("t", {"type": "integer"})
+    calls = [delay(bus, value, "n") for value in (b"1", b"2", b"3")]
+    calls = [delay(bus, b"0", "first"), *calls, delay(bus, b'"text"', "n"), delay(bus, b"4", "other")]
+    assert await outcomes(calls) == ["Delayed"] * 4 + [SchemaError.__name__, "Delayed"]
+    assert await waiting(bus) == {"first": b"0", "n": b"3", "other": b"4"}
+
+
+async def test_large_delays_share_requests_too(bus, wire):
+    await asyncio.gather(*[delay(bus, bytes(100_000)) for _ in range(21)])
+    assert wire.sizes == [1, 10, 10]
+
+
+@pytest.mark.slow
+async def test_a_burst_for_one_name_shares_requests_and_the_last_call_wins(bus, wire):
+    await asyncio.gather(*[delay(bus, b"%d" % number, "n") for number in range(600)])
+    assert (await waiting(bus), len(wire.sizes) < 60) == ({"n": b"599"}, True)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_call_that_gives_up_fails_no_other_and_is_not_overtaken(bus, wire):
+    async def hold(request, send, tries):
+        if len(request.delays) > 1:
+            await room.wait()
+        return await send()
+
+    room, wire.fault = asyncio.Event(), hold
+    calls = start(delay(bus, b"0", "0"), delay(bus, b"1", "late", timeout=1), delay(bus, b"2", "left"))
+    calls += start(delay(bus, b"3", "3"))
+    await asyncio.sleep(0.5)
+    calls[2].cancel()
+    await asyncio.sleep(1)
+    cancels = start(bus.cancel_delayed("t", "late"), bus.cancel_delayed("t", "left", timeout=0.1))
+    await asyncio.sleep(0.2)
+    cancels += start(bus.cancel_delayed("t", "left"))
+    await asyncio.sleep(0.1)
+    room.set()
+    assert await outcomes(calls) == ["Delayed", "DeadlineExceededError", "CancelledError", "Delayed"]
+    late, impatient, left = await asyncio.gather(*cancels, return_exceptions=True)
+    assert (late, type(impatient), left) == (True, DeadlineExceededError, True)
+    assert await values(bus) == [b"0", b"3"]
+
+
+async def test_a_call_that_is_cancelled_before_its_request_is_not_sent(bus):
+    first, second, *others = start(*[delay(bus, value) for value in (b"a", b"b", b"c", b"d")])
+    asyncio.get_running_loop().call_soon(second.cancel)
+    await asyncio.gather(first, *others)
+    assert await values(bus) == [b"a", b"c", b"d"]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_full_disk_refuses_delays_but_holds_up_no_cancellation(bus, wire):
+    async def refuse(request, send, tries):
+        if not all(change.cancel for change in request.delays):
+            raise StorageFullError("full")
+        return await send()
+
+    await delay(bus, b"v", "old")
+    wire.fault = refuse
+    calls = start(*[delay(bus, b"v", timeout=5) for _ in range(3)], bus.cancel_delayed("t", "old"))
+    assert await outcomes(calls) == [StorageFullError.__name__] * 3 + ["bool"]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_calls_stay_merged_while_there_is_no_leader(bus, wire):
+    async def refuse(request, send, tries):
+        raise NoLeaderError("an election")
+
+    wire.fault = refuse
+    calls = start(*[delay(bus, b"v", timeout=30) for _ in range(20)])
+    await asyncio.sleep(5)
+    wire.fault, wire.sizes = Wire().fault, []
+    await asyncio.sleep(5)
+    assert (await outcomes(calls), sorted(wire.sizes)) == (["Delayed"] * 20, [1, 19])
+
+
+@pytest.mark.parametrize("arrives", ["before the refusal", "after the parts"])
+async def test_a_lost_try_and_a_refused_retry_store_nothing_twice(bus, wire, arrives):
+    async def lose_then_refuse(request, send, tries):
+        if len(request.delays) < 2:
+            return await send()
+        if lost:
+            raise PermissionDeniedError("the token has just expired")
+        lost.append(send)
+        if arrives == "before the refusal":
+            await send()
+        tries.uncertain = True
+        raise UnavailableError("the connection broke")
+
+    lost, wire.fault = [], lose_then_refuse
+    calls = start(*[delay(bus, value) for value in (b"a", b"b", b"c")])
+    found = await outcomes(calls)
+    assert (await lost[0]()).repeated_call
+    expected = "Delayed" if arrives == "after the parts" else OutcomeUnknownError.__name__
+    assert found == ["Delayed", expected, expected]
+    assert await values(bus) == [b"a", b"b", b"c"]
+
+
+async def test_an_unexpected_error_after_the_commit_sends_no_part_again(bus, monkeypatch):
+    monkeypatch.setattr(Transaction, "_conclude", lambda *_: 1 / 0)
+    assert await outcomes([delay(bus, value) for value in (b"a", b"b", b"c")]) == ["ZeroDivisionError"] * 3
+    assert await values(bus) == [b"a", b"b", b"c"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_the_order_for_each_name_holds_across_a_change_of_leader(seed):
+    stage, chance = Stage(seed, level=LATEST), random.Random(seed)
+    process = stage.program()
+
+    async def publish_and_delay(bus, name, value):
+        async with bus.transaction(timeout=30) as tx:
+            tx.publish("log", value)
+            tx.publish_later("t", value, delay=3600, name=name)
+
+    async def main():
+        async with process.client(OPTIONS) as bus:
+            await asyncio.gather(bus.create_topic("t"), bus.create_topic("log"))
+            await asyncio.sleep(2)
+            await bus.set_schema("t", {"type": "integer"})
+            calls, expected, model, logged = [], [], {}, []
+            for number in range(300):
+                name, value, kind = str(chance.randrange(20)), b"%d" % number, chance.random()
+                if kind < 0.3:
+                    calls += start(bus.cancel_delayed("t", name, timeout=30))
+                    expected.append(model.pop(name, None) is not None)
+                elif kind < 0.35:
+                    calls += start(delay(bus, b"invalid", name, timeout=30))
+                    expected.append(SchemaError)
+                elif kind < 0.5:
+                    calls += start(publish_and_delay(bus, name, value))
+                    expected.append(type(None))
+                    logged.append(value)
+                    model[name] = value
+                else:
+                    calls += start(delay(bus, value, name, timeout=30))
+                    expected.append(holdfast.Delayed)
+                    model[name] = value
+            await calls[40]
+            in_flight.set_result(None)
+            results = await asyncio.gather(*calls, return_exceptions=True)
+            assert [each if isinstance(each, bool) else type(each) for each in results] == expected
+            assert await waiting(bus) == model
+            assert sorted([each.value async for each in bus.replay("log")]) == sorted(logged)
+
+    in_flight = process.loop.create_future()
+    try:
+        task = process.loop.create_task(main())
+        stage.until(in_flight)
+        stage.sim.crash(stage.sim.leader().node_id)
+        stage.until(task)
+    finally:
+        stage.front.close()
