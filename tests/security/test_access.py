@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from holdfast.certificates import Authority
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus, Progress, Role
@@ -36,44 +35,11 @@ from tests.support import rpc_fakes
 from tests.support.clocks import in_virtual_time
 from tests.support.rpc_fakes import FakeEngine, raise_level
 
-AUTHORITY = Authority.create()
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.now = 1_000.0
-
-    def monotonic(self) -> float:
-        return self.now
-
-    def wall_us(self) -> int:
-        return int(self.now * 1_000_000)
-
-
-def called(pem: bytes | None = None, *, tls: bool = True, **metadata: str) -> Any:
-    """The context of a call."""
-    facts: dict[str, list[bytes]] = {"transport_security_type": [b"ssl" if tls else b"insecure"]}
-    if pem is not None:
-        facts["x509_pem_cert"] = [pem]
-    pairs = tuple((key.replace("_", "-"), value) for key, value in metadata.items())
-    return SimpleNamespace(auth_context=lambda: facts, invocation_metadata=lambda: pairs)
-
-
-def make_engine() -> FakeEngine:
-    """An engine at the feature level that knows grants."""
-    engine = rpc_fakes.make_engine()
-    raise_level(engine)
-    return engine
+from .kit import AUTHORITY, Clock, called, change, make_engine
 
 
 def level_of(engine: FakeEngine, status: Callable[[], LevelStatus]) -> FeatureLevel:
     return FeatureLevel(engine.store, status, lambda: engine.bridge.barrier(5))
-
-
-async def change(engine: FakeEngine, **fields: Any) -> None:
-    op = log_pb2.Op(change_access=log_pb2.ChangeAccessOp(**fields))
-    result, _ = await engine.bridge.submit(encode_op(op), 5)
-    assert not result.HasField("error")
 
 
 async def add_token(engine: FakeEngine, identity: str = "shop", **more: Any) -> str:

@@ -21,7 +21,7 @@ from holdfast.storage import groups
 from holdfast.v1 import access_pb2, bus_pb2, log_pb2
 from tests.support.rpc_fakes import make_node
 
-from .test_access import AUTHORITY, Clock, called, change, make_engine
+from .kit import AUTHORITY, Clock, called, change, make_engine
 
 
 async def test_brokers_need_no_common_name() -> None:

@@ -24,7 +24,7 @@ from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, topics_pb2
 from tests.support.secure import AUTHORITY, client, single, three, tls
 
-from .test_access import AUTH, Admin, make_groups, refused
+from .access_calls import AUTH, Admin, make_groups, refused
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
