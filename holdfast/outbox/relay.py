@@ -20,6 +20,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import MAX_RECORDS
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.tasks import cancel
+from holdfast.common.backoff import doubled
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, PermissionDeniedError
 from holdfast.outbox.rows import Backlog, Row, RowIdentity, Rows
@@ -213,7 +214,7 @@ class Relay:
                 except ClosedError:
                     raise
                 except Exception as error:  # noqa: BLE001  (whatever a driver raises)
-                    wait = min(max(2 * wait, self._poll), REST)
+                    wait = doubled(wait, REST, shortest=self._poll)
                     logger.warning("outbox %s: %s; retry in %g s", self._outbox.table, describe(error), wait)
                     self._drop_unsent()  # Another relay may get the lock.
                     await self._disconnect()

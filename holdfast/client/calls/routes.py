@@ -22,6 +22,7 @@ from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, fr
 from holdfast.client.model.times import Duration, Time, to_seconds, to_us
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.feature_level import check_route_level
+from holdfast.common.backoff import doubled
 from holdfast.common.time_window import missed_in_words
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import DeadlineExceededError, UnknownRouteError
@@ -169,7 +170,7 @@ class RouteCalls(Calls):
                     f"route {name!r} has {left} earlier records left; {why}", metadata={"route": name}
                 )
             await asyncio.sleep(pause)
-            pause = min(2 * pause, _LONGEST_POLL_S)
+            pause = doubled(pause, _LONGEST_POLL_S)
             route = (
                 await self._connected.call(Routes.GetRoute, request, max(deadline - now(), _LAST_CALL_S))
             ).route

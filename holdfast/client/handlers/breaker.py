@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from holdfast.client.model.times import Duration, seconds_of
+from holdfast.common.backoff import doubled
 from holdfast.errors import InvalidArgumentError
 
 #: Seconds; the longest rest, however often a handler goes on failing.
@@ -77,9 +78,9 @@ class Circuit:
         if self.state is State.OPEN:
             return False
         if self.state is State.HALF_OPEN:
-            self._retry_rest = min(2 * self._retry_rest, MAX_REST)
+            self._retry_rest = doubled(self._retry_rest, MAX_REST)
             if not is_retry:
-                self._rest = min(2 * self._rest, MAX_REST)
+                self._rest = doubled(self._rest, MAX_REST)
             self._open(now)
             return True
         self._failed.append(now)

@@ -14,6 +14,7 @@ from typing import Any, TypeAlias
 
 from holdfast.client.handlers.calls import Calls, set_result
 from holdfast.client.handlers.timers import Timers
+from holdfast.common.backoff import doubled
 
 logger = logging.getLogger(__name__)
 
@@ -166,7 +167,7 @@ class Hooks:
             until = self._timers.time() + pause
             while coming and (left := until - self._timers.time()) > 0:
                 await self._sleep(min(left, _PAUSE))
-            pause = min(2 * pause, _LONGEST_PAUSE)
+            pause = doubled(pause, _LONGEST_PAUSE)
         for each in partitions:
             if self._coming.get(each) is coming:
                 del self._coming[each]

@@ -18,6 +18,7 @@ from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.job import LOST, Decision, Job
 from holdfast.client.handlers.timers import Timers
+from holdfast.common.backoff import doubled
 from holdfast.errors import HoldfastError
 
 logger = logging.getLogger(__name__)
@@ -145,7 +146,7 @@ class Solo:
                 process.hold(is_held=True)
                 try:
                     # A running call may wait for a paused handler, or take hours, so the wait is limited.
-                    patience = PATIENCE if await self._run_alone(patience) else 2 * patience
+                    patience = PATIENCE if await self._run_alone(patience) else doubled(patience, math.inf)
                 finally:
                     process.hold(is_held=False)
                 if len(process.runners) > 1:  # Paused runners hold no records, so any of them may have work.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from holdfast.client.transport.backoff import longest_wait
+from holdfast.common.backoff import doubled
 from holdfast.errors import OverloadedError
 
 #: After repeated refusals, a topic's pause grows between these seconds even if the broker asks for less,
@@ -54,7 +55,7 @@ class Pauses:
         wait = longest_wait(error.retry_after_ms)
         if topic:
             row = self.rows[topic] = self.rows.get(topic, 0) + 1
-            wait = max(wait, min(_FIRST * 2 ** min(row, 16), _LONGEST))
+            wait = max(wait, doubled(_FIRST, _LONGEST, times=row))
         wait = self._pause(topic, wait * (1 + self._jitter() / 2))
         self._refusals[topic] = (self._until[topic], error)
         return wait

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+from holdfast.common.backoff import doubled
 from holdfast.errors import HoldfastError, OverloadedError, StorageFullError, UnavailableError
 
 #: A requested wait is capped at these seconds, because the broker may be wrong, or newer than this client.
@@ -45,7 +46,7 @@ class Backoff:
     def after(self, error: HoldfastError) -> float:
         """Return the delay after an error. A first ``UnavailableError`` waits only for the retry budget."""
         if isinstance(error, UnavailableError) and self._next == self._first:
-            self._next = self._first * 2
+            self._next = doubled(self._first, self._longest)
             return self._budget()
         return self.delay(error)
 
@@ -58,7 +59,7 @@ class Backoff:
         else:
             # The hint of any other error only estimates how long an election takes.
             delay = max(self._next, min(hint_ms / 1000, self._longest)) * (0.5 + spread)
-        self._next = min(self._next * 2, self._longest)
+        self._next = doubled(self._next, self._longest)
         return max(delay, self._budget())
 
 

@@ -15,6 +15,7 @@ import grpc
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.first_call import first_call
 from holdfast.client.transport.tasks import cancel
+from holdfast.common.backoff import doubled
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
@@ -141,10 +142,10 @@ class BrokerSearch:
                 status = await call(Cluster.GetStatus, request, patience + request.wait_ms / 1000)
             except grpc.aio.AioRpcError as failure:
                 if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                    patience = min(2 * patience, most_patience)
+                    patience = doubled(patience, most_patience)
                 self._failed(endpoint, await endpoint.explain(failure))
                 request = GetStatusRequest()
-                least_pause = min(2 * least_pause, most_pause)  # A restart is slower than an election.
+                least_pause = doubled(least_pause, most_pause)  # A restart is slower than an election.
             except grpc.aio.UsageError:
                 for known_of in (self._fallbacks, self._refusals, self._polls):
                     known_of.pop(endpoint, None)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from holdfast.common.backoff import doubled
+
 #: The first and the longest pause, in seconds. Each failed trial call doubles the pause.
 _FIRST = 0.5
 _LONGEST = 10.0
@@ -63,7 +65,7 @@ class CircuitBreaker:
             return
         now = self._now()
         if self._trying:
-            self._pause = min(2 * self._pause, _LONGEST)
+            self._pause = doubled(self._pause, _LONGEST)
         elif now < self._until:
             return  # The call began before the breaker opened.
         self._trying = False

@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
+from holdfast.common.backoff import doubled
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 logger = logging.getLogger("holdfast.run")
@@ -162,8 +163,8 @@ class Supervisor:
             self._stop()  # No restart can correct the command line or the program.
         elif process.restart_at == math.inf:
             process.close()
-            pause = 0.0 if now - process.started > _LONGEST_PAUSE else 2 * process.pause
-            process.pause = min(max(pause, _FIRST_PAUSE), _LONGEST_PAUSE)
+            pause = 0.0 if now - process.started > _LONGEST_PAUSE else process.pause
+            process.pause = doubled(pause, _LONGEST_PAUSE, shortest=_FIRST_PAUSE)
             process.restart_at = now + process.pause
             reason = f"{_describe_end(code)}; restarting it in {process.pause:g} s"
             process.status = WorkerStatus(WorkerState.WAITING, reason)
