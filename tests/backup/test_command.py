@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
 from holdfast.cli.run import run
 from holdfast.errors import NoLeaderError, StorageError
 from holdfast.file_stores.object_store import StoreUnavailableError
+
+POINT = MagicMock(index=7, time_us=0)
 
 
 @pytest.mark.parametrize(
@@ -45,11 +47,10 @@ def test_refusals(
 
 
 def test_every_continues_through_an_outage_and_ends_at_a_refusal(monkeypatch, capsys):
-    point = SimpleNamespace(index=7, time_us=0)
     outcomes = [
         StoreUnavailableError("store down"),
         NoLeaderError("no leader"),
-        point,
+        POINT,
         StorageError("denied"),
     ]
     bus = SimpleNamespace(backup=AsyncMock(side_effect=outcomes))
@@ -73,7 +74,7 @@ def test_a_new_directory_that_is_named_like_a_command_gets_a_warning(
 ):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "lists").mkdir()
-    bus = SimpleNamespace(backup=AsyncMock(return_value=SimpleNamespace(index=7, time_us=0)))
+    bus = SimpleNamespace(backup=AsyncMock(return_value=POINT))
     monkeypatch.setattr("holdfast.cli.framework.session.with_client", lambda _, work: asyncio.run(work(bus)))
     assert run(["backup", word]) == 0
     assert bus.backup.call_args.args == (word,)

@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 @pytest.fixture(autouse=True)
 def bus(monkeypatch):
     async def find_record(topic, partition, offset, **_):
-        nothing = {"appended_at": None, "groups": [], "routes": [], "routed_from": None}
+        nothing = {"appended_at": None, "groups": [], "routes": [], "routed_by": None, "routed_from": None}
         return SimpleNamespace(topic=topic, partition=partition, offset=offset, **nothing)
 
     found = SimpleNamespace(find_record=find_record)

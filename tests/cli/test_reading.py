@@ -8,7 +8,6 @@ import pytest
 
 import holdfast
 from holdfast.cli.actions.consuming import Outages
-from holdfast.cli.actions.reading import to_place
 from holdfast.cli.framework.times import parse_position
 from holdfast.errors import NoLeaderError
 
@@ -27,4 +26,4 @@ def test_an_outage_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_longer_ago_than_the_calendar_is_its_beginning() -> None:
-    assert to_place(parse_position("-9999999d", "--from")) == datetime.min.replace(tzinfo=UTC)
+    assert parse_position("-9999999d", "--from").for_client() == datetime.min.replace(tzinfo=UTC)

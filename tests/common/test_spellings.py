@@ -10,7 +10,6 @@ import typer
 import holdfast
 from holdfast import Cut, GroupDefinition
 from holdfast.cli.actions.delaying import When
-from holdfast.cli.actions.reading import to_place
 from holdfast.cli.framework import times
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.times import to_us
@@ -75,7 +74,7 @@ DELAYS = [
 ]
 FRONT_ENDS = {
     "python": lambda text: text,
-    "command": lambda text: to_place(times.parse_position(text, "--from")),
+    "command": lambda text: times.parse_position(text, "--from").for_client(),
     "page": lambda text: Fields(start=text).position("start"),
     "http": lambda text: parse_place(text, "start"),
 }

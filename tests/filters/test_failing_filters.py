@@ -12,6 +12,7 @@ from holdfast import GroupDefinition, Nack
 from holdfast.cli.commands import route as route_command
 from holdfast.cli.output import groups as group_output
 from holdfast.cli.output.printing import to_json
+from holdfast.cli.output.results import print_text
 from holdfast.errors import InvalidArgumentError
 
 WRONG, RIGHT = "json.amount >= 100", "double(json.amount) >= 100"
@@ -56,7 +57,7 @@ async def outcomes(bus, count=3):
 async def test_count_error_and_advice_reach_the_log_the_description_and_where(bus, test, caplog, capsys):
     assert await take(bus, test, FRAUD) == [2]
     test.restart_broker()
-    group_output.show(await bus.group("fraud"), as_json=False)
+    group_output.group_result(await bus.group("fraud")).print()
     (logged,) = [each.message for each in caplog.records if each.name.startswith("holdfast.client")]
     summary = await bus.summary(failures_only=True)
     for text in (logged, capsys.readouterr().out, summary.failing_filters["fraud"]):
@@ -218,7 +219,7 @@ async def test_a_route_with_an_error_is_printed_with_its_time(bus, test, capsys)
     printed = json.loads(to_json(asdict(await bus.route("copy"))))
     assert printed["last_error_at"].endswith("Z")
     assert "double()" in printed["last_error"]
-    route_command._show(await bus.route("copy"), as_json=False)
+    print_text(route_command._describe(await bus.route("copy")))
     assert f"error time   {printed['last_error_at']}" in capsys.readouterr().out
 
 

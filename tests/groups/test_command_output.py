@@ -7,7 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from holdfast.cli.output.groups import print_retries, show
+from holdfast.cli.output.groups import describe_retries, group_result, retry_dict
+from holdfast.cli.output.results import Result, output_format, print_text
 from holdfast.client.model.groups import (
     GroupDefinition,
     GroupInfo,
@@ -46,7 +47,7 @@ GROUP = GroupInfo(
 
 
 def test_records_that_wait(capsys: pytest.CaptureFixture[str]) -> None:
-    print_retries([WAITING, PARKED, RESTING], as_json=False, labels=[Labels(b"7", b"acme")])
+    print_text(describe_retries([WAITING, PARKED, RESTING], labels=[Labels(b"7", b"acme")]))
     assert capsys.readouterr().out.splitlines() == [
         "RECORD           ATTEMPTS  STATE                              LAST ERROR          KEY  TENANT",
         "orders[0]@7             2  due 2026-11-23T12:01:00Z           again               7    acme",
@@ -56,7 +57,8 @@ def test_records_that_wait(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_records_that_wait_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
-    print_retries([WAITING, PARKED], as_json=True)
+    with output_format(as_json=True):
+        Result([retry_dict(WAITING), retry_dict(PARKED)]).print()
     first, second = (json.loads(line) for line in capsys.readouterr().out.splitlines())
     assert first == {
         "topic": "orders",
@@ -76,7 +78,7 @@ def test_records_that_wait_for_programs(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_a_group_with_members(capsys: pytest.CaptureFixture[str]) -> None:
-    show(GROUP, as_json=False)
+    group_result(GROUP).print()
     assert capsys.readouterr().out.splitlines() == [
         "billing: reads orders, eu.*; at-least-once, ordering partition; failed records are retried "
         "after 1s to 1m, without limit; ack timeout 30s; created by a subscription",
@@ -90,12 +92,13 @@ def test_a_group_with_members(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_a_group_that_was_never_defined(capsys: pytest.CaptureFixture[str]) -> None:
-    show(GroupInfo("old", None, 0, True, AT), as_json=False)
+    group_result(GroupInfo("old", None, 0, True, AT)).print()
     assert capsys.readouterr().out == "old: not defined; it holds the positions of subscriptions\n"
 
 
 def test_a_group_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
-    show(GROUP, as_json=True)
+    with output_format(as_json=True):
+        group_result(GROUP).print()
     found = json.loads(capsys.readouterr().out)
     assert found["members"][0] == {
         "id": "m-1",
@@ -118,7 +121,7 @@ def test_a_group_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_errors_of_handlers_do_not_command_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     hostile = RetryingRecord("orders", 0, 7, 2, 1, False, AT, AT, ((AT, "\x1b[31mred\nline"),))
-    print_retries([hostile], as_json=False)
+    print_text(describe_retries([hostile]))
     printed = capsys.readouterr().out
     assert "\x1b" not in printed
     assert len(printed.splitlines()) == 2

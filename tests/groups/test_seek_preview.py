@@ -20,8 +20,9 @@ def _group_at_offset_3_of_10(monkeypatch):
             await bus.publish_many("t", [b"x"] * 10)
             await bus.create_group("g", holdfast.GroupDefinition(topics=["t"]))
             await bus.seek_group("g", "t", 3)
-            await work(bus)
+            result = await work(bus)
             assert [lag.floor for lag in await bus.lag("g")] == [3]
+            return result
 
     monkeypatch.setattr(session, "with_client", lambda _, work: asyncio.run(around(work)))
 

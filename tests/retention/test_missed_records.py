@@ -53,7 +53,7 @@ async def test_an_idle_groups_loss_reaches_where_the_description_and_receive(bus
     assert not await bus.receive("billing", 5)
     assert warnings(caplog) == ["group billing: missed 5 records"]
     group = await bus.group("billing")
-    group_output.show(group, as_json=False)
+    group_output.group_result(group).print()
     assert "missed 5 records, last in orders at 20" in capsys.readouterr().out
     assert group_output.as_dict(group)["missed"] == 5
 

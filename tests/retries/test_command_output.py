@@ -2,12 +2,15 @@
 
 from types import SimpleNamespace
 
-from holdfast.cli.output.groups import print_retries
+from holdfast.cli.output.groups import describe_retries
+from holdfast.cli.output.results import print_text
 
 
 def test_a_shared_traceback_is_shown_once_with_the_actions(capsys):
     shared = {"topic": "t", "partition": 0, "attempts": 1, "due_at": None, "errors": []}
-    print_retries([SimpleNamespace(offset=n, traceback="pay.py:7\x1b[2J", **shared) for n in range(3)], False)
+    print_text(
+        describe_retries([SimpleNamespace(offset=n, traceback="pay.py:7\x1b[2J", **shared) for n in range(3)])
+    )
     notes = capsys.readouterr().err
     assert "t[0]@0 and 2 more failed at:" in notes
     assert notes.count("pay.py:7") == 1

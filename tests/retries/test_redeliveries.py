@@ -86,7 +86,7 @@ def test_the_command_shows_the_causes(capsys):
     world, member = holding_ten()
     member.disconnect()
     world.advance(2)
-    output.show(described(world), as_json=False)
+    output.group_result(described(world)).print()
     assert ["death", "10"] in [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
     assert output.as_dict(described(world))["redeliveries"]["death"]["records"] == 10
 

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 import holdfast
 from holdfast import GroupDefinition, GroupInfo, Retry
-from holdfast.cli.actions.reading import printer, say_waiting, to_place
+from holdfast.cli.actions.reading import printer, say_waiting
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note
 from holdfast.errors import FailedPreconditionError, UnknownGroupError
@@ -47,39 +47,39 @@ class ConsumeRequest:
 
 
 class Outages:
-    """Says why nothing comes: once, until the group is served again."""
+    """Reports why no records arrive, once for each outage and for each paused partition."""
 
     def __init__(self, group: str) -> None:
         self._group = group
-        self._said = False
-        self._still: set[str] = set()
+        self._reported_outage = False
+        self._reported_pauses: set[str] = set()
 
     def on_event(self, event: holdfast.SubscriptionEvent) -> None:
         if isinstance(event, holdfast.Paused):
             why = pause_advice(self._group, event.topic, event.partition, event.offset, event.reason)
             place = f"{event.topic}[{event.partition}]"
-            if event.paused and why is not None and place not in self._still:
-                self._still.add(place)
+            if event.paused and why is not None and place not in self._reported_pauses:
+                self._reported_pauses.add(place)
                 note(f"holdfast: {why}")
         elif isinstance(event, holdfast.Assigned):
-            self._said = False
-        elif isinstance(event, holdfast.Disconnected) and not self._said:
-            self._said = True
+            self._reported_outage = False
+        elif isinstance(event, holdfast.Disconnected) and not self._reported_outage:
+            self._reported_outage = True
             note(f"holdfast: reconnecting after a connection failure: {event.error.message}")
 
 
-async def print_group(bus: holdfast.Client, request: ConsumeRequest, *, as_json: bool) -> None:
-    """Print a group's records; each is acknowledged when it has left for standard output.
+async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:
+    """Print a group's records, and acknowledge each one after standard output is flushed.
 
     Raises:
         FailedPreconditionError: the group reads other topics, or is settled by transactions.
-        HoldfastError: refused, or the last acknowledgements did not become durable.
+        HoldfastError: the brokers refused the member, or the last acknowledgements did not become durable.
     """
-    write = printer(as_json)
+    write = printer()
     group = await _group(bus, request.group)
-    has = None if group is None or group.implicit else group.definition
+    existing = None if group is None or group.implicit else group.definition
     outages = Outages(request.group)
-    if has is None and not request.wants.given:
+    if existing is None and not request.wants.given:
         async with bus.subscribe(
             list(request.topics),
             request.group,
@@ -90,8 +90,8 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest, *, as_json:
             await _print(request, aiter(subscription), write, lambda record: record.ack())
             await subscription.committed()
         return
-    definition = _definition(request, has)
-    settles = has is None or has.semantics != "at_most_once"
+    definition = _definition(request, existing)
+    settles = existing is None or existing.semantics != "at_most_once"
     async with bus.join(
         request.group,
         definition,
@@ -100,12 +100,12 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest, *, as_json:
         name=request.name or None,
         on_event=outages.on_event,
     ) as member:
-        member.resume(request.limit)  # of what is settled before it comes, no more may come
+        member.resume(request.limit)  # An at-most-once group would lose records beyond the limit.
         try:
             await _print(request, aiter(member), write, (lambda record: record.ack()) if settles else None)
         except asyncio.CancelledError:
             while not settles and (record := member.take_one()) is not None:
-                write(record)  # nobody else is given it
+                write(record)  # The record is already settled, so no other member would get it.
             raise
         await member.settled()
 
@@ -117,23 +117,23 @@ async def _group(bus: holdfast.Client, name: str) -> GroupInfo | None:
         return None
 
 
-def _definition(request: ConsumeRequest, has: GroupDefinition | None) -> GroupDefinition:
+def _definition(request: ConsumeRequest, existing: GroupDefinition | None) -> GroupDefinition:
     """Return the definition that the member asks for. It holds only the options that the user gave."""
     wants, fields = request.wants, dict[str, Any]()
-    if has is None:
+    if existing is None:
         fields |= {"topics": request.topics, "start": _initial(request.start)}
-    elif has.semantics == "exactly_once":
+    elif existing.semantics == "exactly_once":
         raise FailedPreconditionError(
             f"records of group {request.group!r} are settled by transactions, which this command does not "
             "make; to read them without moving the group, run: holdfast replay TOPIC"
         )
-    elif not has.patterns and set(has.topics) != set(request.topics):
+    elif not existing.patterns and set(existing.topics) != set(request.topics):
         raise FailedPreconditionError(
-            f"group {request.group!r} reads {', '.join(has.topics)}; name these topics, or change the group: "
-            f"holdfast group update {request.group} --topic TOPIC"
+            f"group {request.group!r} reads {', '.join(existing.topics)}; name these topics, or change "
+            f"the group: holdfast group update {request.group} --topic TOPIC"
         )
     else:
-        fields |= {"topics": has.topics, "patterns": has.patterns}
+        fields |= {"topics": existing.topics, "patterns": existing.patterns}
     if wants.ordering is not None:
         fields["ordering"] = wants.ordering
     if wants.attempts is not None:
@@ -166,6 +166,6 @@ async def _print(
 
 
 def _initial(at: At) -> datetime | holdfast.Cut | Literal["earliest", "latest"]:
-    place = to_place(at)
-    assert not isinstance(place, int), "a group starts at no offset"
-    return place
+    position = at.for_client()
+    assert not isinstance(position, int), "a group starts at no offset"
+    return position

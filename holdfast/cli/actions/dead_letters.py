@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import aclosing
 
 import holdfast
-from holdfast import DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
+from holdfast import DeadLetter, DeadLetterFilter
 from holdfast.cli.actions.unknown_group import note_unknown_group
 from holdfast.cli.output.printing import (
     attributes,
@@ -18,6 +18,8 @@ from holdfast.cli.output.printing import (
     shown_time,
     text_or_base64,
 )
+from holdfast.cli.output.progress import ProgressLine
+from holdfast.cli.output.results import Result, wants_json
 from holdfast.operations.records import Labeller
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
@@ -28,17 +30,11 @@ _PAGE_ROWS = 200
 
 
 async def print_letters(
-    bus: holdfast.Client,
-    topic: str,
-    chosen: DeadLetterFilter,
-    limit: int | None,
-    *,
-    values: bool,
-    as_json: bool,
+    bus: holdfast.Client, topic: str, chosen: DeadLetterFilter, limit: int | None, *, values: bool
 ) -> None:
     """Print the dead letters as they arrive."""
     await note_unknown_group(bus, chosen.group)
-    count = 0
+    count, as_json = 0, wants_json()
     # Scripts may count the columns, so later ones come last.
     table = _LetterTable(["KEY", "VALUE", "TENANT"] if values else ["KEY", "TENANT"])
     labeller, brief = Labeller(bus), as_json and not values
@@ -74,63 +70,56 @@ async def run_redrive(
     limit: int | None,
     force: bool,
     dry_run: bool,
-    as_json: bool,
-) -> bool:
-    """Redrive and say what became of it; False when some were refused and none went."""
+) -> Result:
+    """Redrive dead letters. The exit code is 1 if some were refused and none was redriven."""
     await note_unknown_group(bus, chosen.group)
-    show = None if as_json or dry_run else _Counter("redriven")
-    result = await bus.redrive_dead_letters(
-        topic,
-        chosen,
-        to=to,
-        rate=rate,
-        limit=limit,
-        force=force,
-        dry_run=dry_run,
-        on_progress=None if show is None else lambda now: show(now.redriven),
-    )
-    if as_json:
-        print_json(_redrive_dict(result, dry_run=dry_run))
-    elif dry_run:
-        _print_sample(result.sample)
-        say(f"would redrive {result.matched - result.refused} of {result.matched} dead letters of {topic}")
-    else:
-        say(f"redriven {result.redriven} of {result.matched} dead letters of {topic}")
-    if result.warning:
-        note(f"warning: {result.warning}")
+    with ProgressLine(lambda count: f"{count:,} redriven", hidden=wants_json() or dry_run) as progress:
+        result = await bus.redrive_dead_letters(
+            topic,
+            chosen,
+            to=to,
+            rate=rate,
+            limit=limit,
+            force=force,
+            dry_run=dry_run,
+            on_progress=lambda now: progress.update(now.redriven),
+        )
+    facts = attributes(result, "matched redriven refused")
+    if result.last_error is not None:
+        facts["last_error"] = attributes(result.last_error, "reason message")
+    warnings = [f"warning: {result.warning}"] if result.warning else []
     if result.refused:
         why = "" if result.last_error is None else f"; the last one: {result.last_error.message}"
-        note(f"warning: {result.refused} refused{why}")
-    went = result.matched - result.refused if dry_run else result.redriven
-    return bool(went) or not result.refused
+        warnings.append(f"warning: {result.refused} refused{why}")
+    count = result.matched - result.refused if dry_run else result.redriven
+    return Result(
+        facts | _sample_dict(result.sample, dry_run),
+        lambda: _print_sample(result.sample if dry_run else ()),
+        f"{'would redrive' if dry_run else 'redriven'} {count} of {result.matched} dead letters of {topic}",
+        notes=warnings,
+        exit_code=1 if result.refused and not count else 0,
+    )
 
 
 async def run_discard(
-    bus: holdfast.Client,
-    topic: str,
-    chosen: DeadLetterFilter,
-    *,
-    limit: int | None,
-    dry_run: bool,
-    as_json: bool,
-) -> None:
-    """Discard and say what became of it."""
+    bus: holdfast.Client, topic: str, chosen: DeadLetterFilter, *, limit: int | None, dry_run: bool
+) -> Result:
+    """Discard dead letters."""
     await note_unknown_group(bus, chosen.group)
-    show = None if as_json or dry_run else _Counter("discarded")
-    result = await bus.discard_dead_letters(
-        topic,
-        chosen,
-        limit=limit,
-        dry_run=dry_run,
-        on_progress=None if show is None else lambda now: show(now.discarded),
+    with ProgressLine(lambda count: f"{count:,} discarded", hidden=wants_json() or dry_run) as progress:
+        result = await bus.discard_dead_letters(
+            topic,
+            chosen,
+            limit=limit,
+            dry_run=dry_run,
+            on_progress=lambda now: progress.update(now.discarded),
+        )
+    done = f"would discard {result.matched}" if dry_run else f"discarded {result.discarded}"
+    return Result(
+        attributes(result, "matched discarded") | _sample_dict(result.sample, dry_run),
+        lambda: _print_sample(result.sample if dry_run else ()),
+        f"{done} dead letters of {topic}",
     )
-    if as_json:
-        print_json(_discard_dict(result, dry_run=dry_run))
-    elif dry_run:
-        _print_sample(result.sample)
-        say(f"would discard {result.matched} dead letters of {topic}")
-    else:
-        say(f"discarded {result.discarded} dead letters of {topic}")
 
 
 def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
@@ -202,29 +191,5 @@ def _print_sample(sample: tuple[DeadLetter, ...]) -> None:
     table.flush()
 
 
-def _redrive_dict(result: RedriveResult, *, dry_run: bool) -> dict[str, object]:
-    found = attributes(result, "matched redriven refused")
-    if result.last_error is not None:
-        found["last_error"] = attributes(result.last_error, "reason message")
-    if dry_run:
-        found["sample"] = [as_dict(letter, values=False) for letter in result.sample]
-    return found
-
-
-def _discard_dict(result: DiscardResult, *, dry_run: bool) -> dict[str, object]:
-    found = attributes(result, "matched discarded")
-    if dry_run:
-        found["sample"] = [as_dict(letter, values=False) for letter in result.sample]
-    return found
-
-
-class _Counter:
-    """Shows how far it has come, on a terminal."""
-
-    def __init__(self, what: str) -> None:
-        self._what = what
-        self._shown = sys.stderr.isatty()
-
-    def __call__(self, count: int) -> None:
-        if self._shown:
-            print(f"\r{count:,} {self._what}", end="", file=sys.stderr, flush=True)
+def _sample_dict(sample: tuple[DeadLetter, ...], dry_run: bool) -> dict[str, object]:
+    return {"sample": [as_dict(letter, values=False) for letter in sample]} if dry_run else {}

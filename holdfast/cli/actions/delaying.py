@@ -11,11 +11,12 @@ from typing import Any
 import typer
 
 import holdfast
-from holdfast.cli.actions.publishing import Wishes
+from holdfast.cli.actions.publishing import PublishOptions
 from holdfast.cli.framework.times import parse_duration, parsing
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
-from holdfast.cli.output.printing import attributes, print_json, say, shown_time, text_or_base64
+from holdfast.cli.output.printing import attributes, shown_time, text_or_base64
+from holdfast.cli.output.results import Result
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.positions import parse_due
@@ -53,14 +54,14 @@ class When:
 
 
 async def delay_all(
-    bus: holdfast.Client, topic: str, events: Iterator[Event], when: When, wishes: Wishes, *, as_json: bool
+    bus: holdfast.Client, topic: str, events: Iterator[Event], when: When, options: PublishOptions
 ) -> None:
     """Delay every event in order, and print a line for each.
 
     Raises:
         HoldfastError: reading or publishing failed. Its metadata says how to continue.
     """
-    events = islice(events, wishes.skip, None)
+    events = islice(events, options.skip, None)
     if when.name is not None:
         first = list(islice(events, 2))
         if len(first) > 1:
@@ -70,7 +71,7 @@ async def delay_all(
     try:
         async for portion in feed:
             for part in _parts(portion):
-                async with bus.transaction(timeout=wishes.timeout) as transaction:
+                async with bus.transaction(timeout=options.timeout) as transaction:
                     for event in part:
                         transaction.publish_later(
                             topic,
@@ -79,17 +80,15 @@ async def delay_all(
                             delay=when.delay,
                             at=when.at,
                             name=when.name,
-                            headers=wishes.headers,
+                            headers=options.headers,
                         )
                 done += len(part)
                 for each in transaction.result.delayed:
-                    if as_json:
-                        print_json(delayed_json(each))
-                    else:
-                        say(f"delayed {each.name} of {topic} until {shown_time(each.due_at)}")
+                    text = f"delayed {each.name} of {topic} until {shown_time(each.due_at)}"
+                    Result(delayed_json(each), text).print()
     except HoldfastError as error:
         if done:
-            error.metadata["progress"] = f"delayed {done:,} records; --skip {wishes.skip + done} continues"
+            error.metadata["progress"] = f"delayed {done:,} records; --skip {options.skip + done} continues"
         raise
     finally:
         feed.close()

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import islice
 
 from holdfast import Appender, BatchAck, Client
-from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
 from holdfast.cli.input.sources import Source
-from holdfast.cli.output.printing import note, print_json, say
+from holdfast.cli.output.printing import note
 from holdfast.cli.output.progress import ProgressBar
+from holdfast.cli.output.results import Result
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.places import format_place
@@ -38,27 +39,23 @@ class Published:
             seen = self.partitions.setdefault(ack.partition, [first, last, 0])
             seen[0], seen[1], seen[2] = min(seen[0], first), max(seen[1], last), seen[2] + ack.count
 
-    def show(self, *, as_json: bool) -> None:
-        parts = sorted(self.partitions.items())
-        if as_json:
-            rows = [
-                {"partition": number, "first_offset": first, "last_offset": last, "count": count}
-                for number, (first, last, count) in parts
-            ]
-            repeats = {} if self.repeats is None else {"repeated": self.repeats}
-            print_json({"topic": self.topic, "published": self.count, **repeats, "partitions": rows})
-            return
+    def result(self) -> Result:
+        """Return the summary of the publish."""
         summary = f"published {counted(self.count, 'record')} to {self.topic}"
+        facts: dict[str, object] = {"topic": self.topic, "published": self.count}
         if self.repeats is not None:
             summary += f"; {counted(self.repeats, 'record')} had been published before"
-        say(summary)
-        for number, (first, last, _) in parts:
+            facts["repeated"] = self.repeats
+        rows, lines = [], []
+        for number, (first, last, count) in sorted(self.partitions.items()):
+            rows.append({"partition": number, "first_offset": first, "last_offset": last, "count": count})
             places = [format_place(self.topic, number, offset) for offset in sorted({first, last})]
-            say(f"  {' to '.join(places)}")
+            lines.append(f"  {' to '.join(places)}")
+        return Result(facts | {"partitions": rows}, summary, lines)
 
 
 @dataclass(frozen=True, slots=True)
-class Wishes:
+class PublishOptions:
     """Holds the options of a publish.
 
     Attributes:
@@ -76,24 +73,24 @@ class Wishes:
     priority: str | None = None
 
 
-async def publish_all(bus: Client, topic: str, source: Source, wishes: Wishes) -> Published:
+async def publish_all(bus: Client, topic: str, source: Source, options: PublishOptions) -> Published:
     """Publish every event of the source, in order, and wait for all acknowledgements.
 
     Raises:
-        HoldfastError: what reading or publishing raised first. Its metadata says how many records, the first
-            ones, are ``published``, how many after them are ``doubtful``, and how to go on.
+        HoldfastError: reading or publishing failed. Its metadata counts the records that are ``published``,
+            and the following ones that are ``doubtful``. It also says how to continue.
     """
     published = Published(topic)
     appender = Appender(
         bus,
         topic,
         source=source.name,
-        timeout=wishes.timeout,
-        headers=wishes.headers,
-        partition=wishes.partition,
-        priority=wishes.priority,
+        timeout=options.timeout,
+        headers=options.headers,
+        partition=options.partition,
+        priority=options.priority,
     )
-    feed = Feed(_after(source.events, wishes.skip))
+    feed = Feed(islice(source.events, options.skip, None))
     with ProgressBar(source.name) as bar:
         try:
             # The next portion is read and parsed meanwhile.
@@ -104,22 +101,16 @@ async def publish_all(bus: Client, topic: str, source: Source, wishes: Wishes) -
                 bar.update(source.bytes_read, source.total, appender.done)
         except HoldfastError as error:
             error.metadata |= {"published": str(appender.done), "doubtful": str(appender.doubtful)}
-            if progress := _progress(appender, source, wishes.skip):
+            if progress := _progress(appender, source, options.skip):
                 error.metadata["progress"] = progress
             raise
         except asyncio.CancelledError:
-            done = _progress(appender, source, wishes.skip) or "nothing was published"
+            done = _progress(appender, source, options.skip) or "nothing was published"
             note(f"holdfast: interrupted; {done}")
             raise
         finally:
             feed.close()
     return published
-
-
-def _after(events: Iterator[Event], skip: int) -> Iterator[Event]:
-    for number, event in enumerate(events):
-        if number >= skip:
-            yield event
 
 
 def _progress(appender: Appender, source: Source, skipped: int) -> str:

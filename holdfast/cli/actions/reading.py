@@ -6,16 +6,16 @@ import sys
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, Literal
 
 import holdfast
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note, text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
+from holdfast.cli.output.results import wants_json
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
-from holdfast.text.time_text import format_time, moment
+from holdfast.text.time_text import format_time
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,9 +41,9 @@ def say_waiting(group: str = "") -> None:
         note(f"waiting for records{f' of group {group}' if group else ''}; Ctrl-C stops")
 
 
-async def print_replay(bus: holdfast.Client, request: ReplayRequest, *, as_json: bool) -> None:
-    """Print what the request names, as it comes."""
-    write = printer(as_json)
+async def print_replay(bus: holdfast.Client, request: ReplayRequest) -> None:
+    """Print the requested records as they arrive."""
+    write = printer()
     left = request.limit
     if request.follow:
         say_waiting()
@@ -78,8 +78,8 @@ def replay(
 def replay_options(request: ReplayRequest, bar: ProgressBar) -> dict[str, Any]:
     """Return the request as keyword arguments of ``replay`` and ``replay_batches``."""
     return {
-        "start": to_place(request.start),
-        "end": None if request.end is None else to_place(request.end),
+        "start": request.start.for_client(),
+        "end": None if request.end is None else request.end.for_client(),
         "where": request.where,
         "skip_redriven": request.skip_redriven,
         "partitions": request.partitions,
@@ -90,20 +90,10 @@ def replay_options(request: ReplayRequest, bar: ProgressBar) -> dict[str, Any]:
     }
 
 
-def to_place(at: At) -> datetime | int | holdfast.Cut | Literal["earliest", "latest"]:
-    """Convert a position to the form that the client takes."""
-    if at.kind == "time":
-        return moment(at.number)
-    if at.kind == "cut":
-        assert at.cut is not None
-        return at.cut
-    return at.number if at.kind == "offset" else at.kind
-
-
-def printer(as_json: bool) -> Callable[[holdfast.Record], object]:
+def printer() -> Callable[[holdfast.Record], object]:
     """Return the function that prints one record."""
     out = sys.stdout.write
-    if as_json:
+    if wants_json():
         return lambda record: out(to_json(as_row(record)) + "\n")
     return lambda record: _write_line(record, out)
 

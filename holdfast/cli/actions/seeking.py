@@ -6,29 +6,24 @@ import asyncio
 from collections.abc import Sequence
 
 import holdfast
-from holdfast.cli.actions.reading import to_place
 from holdfast.cli.framework.times import At
-from holdfast.cli.output.printing import note, print_json, print_table
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Note, Result, Table
 from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.operations.seek_preview import preview_seek
 
 
 async def seek_topics(
-    bus: holdfast.Client,
-    group: str,
-    topics: Sequence[str],
-    to: At,
-    partitions: Sequence[int],
-    timeout: float,
+    bus: holdfast.Client, group: str, topics: Sequence[str], to: At, partitions: Sequence[int], timeout: float
 ) -> holdfast.GroupInfo:
     """Move a group in each topic, and return the group. After a failure, say where it was moved.
 
     Args:
-        topics: empty: all topics of the group.
+        topics: the topics to move in. Without any, the group moves in all its topics.
     """
     if not topics and to.kind == "cut":
         # Brokers that know cuts check all topics before they move the group in any of them.
-        return await bus.seek_group(group, None, to_place(to), timeout=timeout)
+        return await bus.seek_group(group, None, to.for_client(), timeout=timeout)
     if not topics:
         topics = await _topics_of(bus, group, timeout)
     elif len(topics) > 1:
@@ -36,7 +31,9 @@ async def seek_topics(
             await bus.topic(topic, timeout=timeout)
     for done, topic in enumerate(topics):
         try:
-            moved = await bus.seek_group(group, topic, to_place(to), partitions=partitions, timeout=timeout)
+            moved = await bus.seek_group(
+                group, topic, to.for_client(), partitions=partitions, timeout=timeout
+            )
         except (HoldfastError, asyncio.CancelledError):
             if done:
                 left = ", ".join(topics[done:])
@@ -45,17 +42,10 @@ async def seek_topics(
     return moved
 
 
-async def print_preview(
-    bus: holdfast.Client,
-    group: str,
-    topics: Sequence[str],
-    to: At,
-    partitions: Sequence[int],
-    timeout: float,
-    *,
-    as_json: bool,
-) -> None:
-    """Print what ``seek_topics`` would do in each partition.
+async def preview_topics(
+    bus: holdfast.Client, group: str, topics: Sequence[str], to: At, partitions: Sequence[int], timeout: float
+) -> Result:
+    """Describe what ``seek_topics`` would do in each partition.
 
     Raises:
         FailedPreconditionError: the group does not read one of the topics or partitions.
@@ -68,19 +58,19 @@ async def print_preview(
             what = "every given partition of " if known else ""
             raise FailedPreconditionError(f"group {group!r} does not read {what}{topic!r}")
         chosen += [known[number] for number in sorted(set(partitions) or known)]
-    preview = await preview_seek(bus, chosen, to_place(to))
+    preview = await preview_seek(bus, chosen, to.for_client())
     names = ("topic", "partition", "from", "to", "again", "skipped")
     rows = [
         (it.lag.topic, it.lag.partition, it.lag.floor, it.to, it.again, it.skipped) for it in preview.moves
     ]
     if preview.warning:
         note(f"warning: {preview.warning}")
-    if as_json:
-        moves = [dict(zip(names, row, strict=True)) for row in rows]
-        print_json({"group": group, "dry_run": True, "partitions": moves})
-    else:
-        print_table([name.upper() for name in names], rows)
-        note("nothing was moved; AGAIN and SKIPPED are upper bounds")
+    moves = [dict(zip(names, row, strict=True)) for row in rows]
+    return Result(
+        {"group": group, "dry_run": True, "partitions": moves},
+        Table([name.upper() for name in names], rows),
+        Note("nothing was moved; AGAIN and SKIPPED are upper bounds"),
+    )
 
 
 async def _topics_of(bus: holdfast.Client, name: str, timeout: float) -> list[str]:

@@ -11,15 +11,14 @@ from holdfast.cli.actions.reading import say_waiting
 from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.output.printing import text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
+from holdfast.cli.output.results import wants_json
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.plain_text import readable
 
 _REDRAW_SECONDS = 0.1
 
 
-async def print_table_of(
-    bus: holdfast.Client, topic: str, key: str | None, *, follow: bool, as_json: bool
-) -> None:
+async def print_table_of(bus: holdfast.Client, topic: str, key: str | None, *, follow: bool) -> None:
     """Print the rows of a topic's table, or the row of one key, and then the changes if ``follow`` is set.
 
     Raises:
@@ -38,13 +37,13 @@ async def print_table_of(
         if key is not None and key not in table and not follow:
             raise FailedPreconditionError(f"key {key!r} has no value in topic {topic!r}")
         for name in sorted(table) if key is None else {key} & table.keys():
-            _print_row(name, table[name], as_json)
+            _print_row(name, table[name])
         if follow:
             say_waiting()
             sys.stdout.flush()
             async for name, value in changes:
                 if key in (None, name):
-                    _print_row(name, value, as_json)
+                    _print_row(name, value)
                     sys.stdout.flush()
 
 
@@ -55,9 +54,9 @@ async def _show_progress(table: holdfast.Table[bytes]) -> None:
             bar.update(*table.progress)
 
 
-def _print_row(key: str, value: bytes | None, as_json: bool) -> None:
+def _print_row(key: str, value: bytes | None) -> None:
     stored = original_bytes(key)
-    if as_json:
+    if wants_json():
         line = to_json(text_or_base64("key", stored) | text_or_base64("value", value))
     else:
         line = readable(stored) if value is None else f"{readable(stored)}\t{readable(value)}"

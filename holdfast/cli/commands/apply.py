@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, find_target
-from holdfast.cli.output.printing import note, print_json, print_result, say
+from holdfast.cli.framework.options import Yes, find_target
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Note, Result, wants_json
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
@@ -18,7 +20,9 @@ if TYPE_CHECKING:
     from holdfast.apply.kind import Change
 
 
+@command(timeout=None)
 def apply(
+    session: Session,
     files: Annotated[
         list[Path] | None, typer.Argument(metavar="FILE...", help="The set-up, in TOML.")
     ] = None,
@@ -40,10 +44,8 @@ def apply(
         ),
     ] = None,
     export: Annotated[bool, typer.Option("--export", help="Print the file of the running cluster.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
-) -> None:
+    yes: Yes = False,
+) -> Result:
     """Set up topics, groups and more from files.
 
     The command deletes no entry. Without --strict, it leaves alone what the files do not name. The exit
@@ -56,25 +58,26 @@ def apply(
     for pattern in names or ():
         check_given(pattern, "--names", "all names")
     if not files:
-        _export(endpoints, names or ["*"], as_json=as_json)
-        return
+        return _export(session, names or ["*"])
     from holdfast.apply import plan
     from holdfast.apply.file import SetupFiles
-    from holdfast.cli.framework.session import with_client
     from holdfast.testing.scratch import scratch_like
 
     async def prepare(bus: Client) -> tuple[plan.Plan, str]:
         surveyed = names or (["*"] if check or strict else [])
         found = await plan.plan(bus, setup, scratch_like, authorise=not check, strict=strict, names=surveyed)
-        return found, f"cluster {(await bus.status()).cluster_id} at {', '.join(find_target(endpoints)[0])}"
+        return (
+            found,
+            f"cluster {(await bus.status()).cluster_id} at {', '.join(find_target(session.endpoints)[0])}",
+        )
 
     setup, shown = SetupFiles(*files), ", ".join(map(str, files))
-    (changes, left), cluster = with_client(endpoints, prepare)
+    (changes, left), cluster = session.call(prepare)
     if not setup.entries:
         note(f"warning: {shown} has no entries")
-    for change in changes if not as_json or not (yes or check) else ():
-        for line in _describe(change):
-            (note if as_json else say)(line)
+    lines = [line for change in changes for line in _describe(change)]
+    # The user sees the changes before the confirmation, also with --json.
+    Result([], lines, notes=lines if wants_json() and not (yes or check) else ()).print()
     for difference in left:
         note(f"warning: {difference}")
     count = counted(len(changes), "change")
@@ -82,7 +85,7 @@ def apply(
     if changes and not check:
         confirm(yes, f"{cluster} needs {count}", f"Make {count}?", "nothing was changed", cluster)
         try:
-            with_client(endpoints, lambda bus: plan.make(bus, changes, made.append))
+            session.call(lambda bus: plan.make(bus, changes, made.append))
         finally:
             if len(made) < len(changes):
                 note(f"stopped after {len(made):,} of {count}; run the command again to make the rest")
@@ -92,24 +95,21 @@ def apply(
     elif not changes:
         summary = f"the cluster matches {shown}"
     facts = {"changes": list(map(vars, changes)), "differences": [each._asdict() for each in left]}
-    print_result(summary, facts | {"applied": bool(made)}, as_json=as_json)
-    if check and (changes or any(each.fails(strict=strict) for each in left)):
-        raise typer.Exit(1)
+    differs = check and (changes or any(each.fails(strict=strict) for each in left))
+    return Result(facts | {"applied": bool(made)}, summary, exit_code=1 if differs else 0)
 
 
-def _export(endpoints: str, names: list[str], *, as_json: bool) -> None:
+def _export(session: Session, names: list[str]) -> Result:
     from holdfast.apply import plan
     from holdfast.apply.toml_text import write_tables
-    from holdfast.cli.framework.session import with_client
     from holdfast.testing.scratch import scratch_like
 
-    entries, notes = with_client(endpoints, lambda bus: plan.export(bus, scratch_like, names))
-    if as_json:
-        print_json({"file": write_tables(entries), "notes": notes})
-        return
-    typer.echo(write_tables(entries).encode(), nl=False)  # TOML is UTF-8 in every locale.
-    for line in notes:
-        note(line)
+    entries, notes = session.call(lambda bus: plan.export(bus, scratch_like, names))
+    file = write_tables(entries)
+    # The file is written as bytes, because TOML is UTF-8 in every locale.
+    return Result(
+        {"file": file, "notes": notes}, lambda: typer.echo(file.encode(), nl=False), map(Note, notes)
+    )
 
 
 def _describe(change: Change) -> list[str]:

@@ -1,7 +1,8 @@
-"""``holdfast archive``: set, watch and verify the place where old records are kept."""
+"""``holdfast archive``: set, inspect and verify the archive of old records."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -9,22 +10,25 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from holdfast.cli.commands.archive_repair import NO_MARKER, forget, repair, verified
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import Yes
 from holdfast.cli.output.gaps import describe_ranges
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Note, Result, Table, Text, wants_json
 from holdfast.text.durations import human_duration
 from holdfast.text.rounding import duration
 from holdfast.text.sizes import counted, human_bytes
 
 if TYPE_CHECKING:
-    from holdfast import ArchivedTopic
+    from holdfast import ArchivedTopic, ArchiveReport, ArchiveStatus
 
 app = typer.Typer(no_args_is_help=True, help="Keep old records in an object store or a shared directory.")
 
 
-@app.command("set")
+@command(app, "set", timeout=30.0)
 def set_archive(
+    session: Session,
     location: Annotated[
         str,
         typer.Argument(
@@ -47,75 +51,65 @@ def set_archive(
             help="Declare that the present location's files are gone for good. LOCATION may then be empty.",
         ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 30.0,
-    as_json: Json = False,
-) -> None:
+    yes: Yes = False,
+) -> Result:
     """Set the archive's location, and check that every broker can use it.
 
     The exit code is 1 if a broker cannot. The location stays set, and that broker keeps trying.
     """
-    from holdfast.cli.framework.session import with_client
-
     if take_over:
         risk = "--take-over deletes archived records that a former or copied cluster needs if it still runs"
         confirm(yes, risk, f"{risk}. Is that cluster gone for good?", "nothing was changed")
     if lost:
-        topics = with_client(endpoints, lambda bus: bus.archive_status(timeout=timeout)).topics
+        topics = session.call(lambda bus: bus.archive_status(timeout=session.timeout)).topics
         records = counted(sum(each.records for each in topics), "archived record")
         risk = f"--lost leaves up to {records} unreadable until you repair or forget them"
         confirm(yes, risk, f"{risk}. Are the files gone, and not only unmounted?", "nothing was changed")
     # A mistyped URL, such as s3:/bucket, must not become a directory.
     if location.strip() and ":" not in location and not location.startswith("/"):
         location = str(Path(location).expanduser().resolve())
-    found = with_client(
-        endpoints,
+    found = session.call(
         lambda bus: bus.set_archive(
-            location, take_over=take_over, lost=lost, wait=timeout / 3, timeout=timeout
+            location, take_over=take_over, lost=lost, wait=session.timeout / 3, timeout=session.timeout
         ),
     )
-    if as_json:
-        print_json(asdict(found))
-    elif found.unconfirmed:
-        say(f"the archive is {found.location}, but {', '.join(found.unconfirmed)} cannot read it yet")
+    if found.unconfirmed:
+        state = f"but {', '.join(found.unconfirmed)} cannot read it yet"
     elif found.warnings:
-        say(f"the archive is {found.location}, but heed the warnings before you archive a topic")
+        state = "but heed the warnings before you archive a topic"
     else:
-        say(f"the archive is {found.location}, and every broker can use it")
-    note("once records are archived, `holdfast backup` needs release 0.5 or later; upgrade your backup jobs")
-    raise typer.Exit(1 if found.unconfirmed else 0)
+        state = "and every broker can use it"
+    advice = (
+        "once records are archived, `holdfast backup` needs release 0.5 or later; upgrade your backup jobs"
+    )
+    text = f"the archive is {found.location}, {state}"
+    return Result(found, text, notes=[advice], exit_code=1 if found.unconfirmed else 0)
 
 
-@app.command("status")
-def status(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 10.0, as_json: Json = False) -> None:
+@command(app, "status")
+def status(session: Session) -> Result:
     """Show what is archived, what waits and what fails.
 
     The exit code is 1 if something needs a person.
     """
-    from holdfast.cli.framework.session import with_client
     from holdfast.operations.archive import of_archive
 
-    found = with_client(endpoints, lambda bus: bus.archive_status(timeout=timeout))
-    findings = list(of_archive(found))
-    if as_json:
-        print_json(asdict(found))
-    elif not found.location:
-        note("no archive yet; set one: holdfast archive set LOCATION")
-    else:
-        say(f"location: {found.location}")
-        if found.topics:
-            print_table(["TOPIC", "AFTER", "ARCHIVED", "SIZE", "WAITING"], map(_row, found.topics))
-        else:
-            note("no topic is archived; choose one: holdfast topic update TOPIC --archive-after 1d")
-        for line in describe_ranges(gap for topic in found.topics for gap in topic.gaps):
-            say(f"gap: {line} were lost and given up")
-        if found.expired_objects:
-            say(f"{counted(found.expired_objects, 'expired object')} will be deleted")
-    if not as_json:
-        for finding in findings:
-            say(f"warning: {finding.title}. {finding.advice}")
-    raise typer.Exit(1 if findings else 0)
+    found = session.call(lambda bus: bus.archive_status(timeout=session.timeout))
+    warnings = [f"warning: {finding.title}. {finding.advice}" for finding in of_archive(found)]
+    return Result(found, _describe_status(found), warnings, exit_code=1 if warnings else 0)
+
+
+def _describe_status(found: ArchiveStatus) -> Iterator[Text]:
+    if not found.location:
+        yield Note("no archive yet; set one: holdfast archive set LOCATION")
+        return
+    yield (f"location: {found.location}")
+    empty = "no topic is archived; choose one: holdfast topic update TOPIC --archive-after 1d"
+    yield Table(["TOPIC", "AFTER", "ARCHIVED", "SIZE", "WAITING"], list(map(_row, found.topics)), empty)
+    for line in describe_ranges(gap for topic in found.topics for gap in topic.gaps):
+        yield (f"gap: {line} were lost and given up")
+    if found.expired_objects:
+        yield (f"{counted(found.expired_objects, 'expired object')} will be deleted")
 
 
 def _row(topic: ArchivedTopic) -> list[object]:
@@ -126,80 +120,71 @@ def _row(topic: ArchivedTopic) -> list[object]:
     return [topic.name, after, topic.records, human_bytes(topic.stored_bytes), waiting]
 
 
-@app.command("unknown")
+@command(app, "unknown", timeout=120.0)
 def unknown(
+    session: Session,
     prefix: Annotated[
         str | None, typer.Argument(metavar="[NAME]", help="One folder or object. Default: the whole archive.")
     ] = None,
     delete: Annotated[bool, typer.Option("--delete", help="Delete the listed objects for good.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 120.0,
-    as_json: Json = False,
-) -> None:
+    yes: Yes = False,
+) -> Result:
     """List the objects that this cluster does not know, or delete them.
 
     They come from interrupted uploads, from a former site, or from a copy of the cluster.
     """
-    from holdfast.cli.framework.session import with_client
-
     check_given(prefix, "NAME", "the whole archive")
-    found = with_client(endpoints, lambda bus: bus.unknown_archive_objects(timeout=timeout))
+    found = session.call(lambda bus: bus.unknown_archive_objects(timeout=session.timeout))
     names = [name for name in found if prefix is None or f"{name}/".startswith(f"{prefix.rstrip('/')}/")]
     if found and not names:
         note(f"warning: {prefix} matches none of the unknown objects, which have names such as {found[0]}")
     objects = counted(len(names), "unknown object")
-    if delete or not as_json:
-        for name in names:
-            (note if as_json else say)(name)
+    # The user sees the names before the confirmation, also with --json.
+    Result([], names, notes=names if delete and wants_json() else ()).print()
     if delete and names:
         risk = f"{objects} may hold the only copy of another cluster's records, or of records for export-lost"
         confirm(yes, risk, f"{risk}. Delete for good?", "nothing was deleted")
-        with_client(endpoints, lambda bus: bus.delete_unknown_archive_objects(names, timeout=timeout))
-    if as_json:
-        print_json({"objects": names, "deleted": delete})
-    else:
-        note(f"{'deleted' if delete else 'found'} {objects}")
+        session.call(lambda bus: bus.delete_unknown_archive_objects(names, timeout=session.timeout))
+    return Result(
+        {"objects": names, "deleted": delete}, Note(f"{'deleted' if delete else 'found'} {objects}")
+    )
 
 
-@app.command("verify")
+@command(app, "verify", timeout=30.0)
 def verify(
+    session: Session,
     topic: Annotated[
         str,
         typer.Argument(
             metavar="[TOPIC]", help="The topic to check. Default: all topics.", show_default=False
         ),
     ] = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 30.0,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Have a broker download and check all archived records.
 
     The exit code is 1 if an object is missing or damaged. The timeout applies to each step of a few MiB.
     """
+    report = verified(session, topic)
+    return Result(
+        {"ok": report.ok, **asdict(report)}, _describe_report(report), exit_code=0 if report.ok else 1
+    )
+
+
+def _describe_report(report: ArchiveReport) -> Iterator[Text]:
     from holdfast.operations.archive import WAYS_OUT
 
-    report = verified(endpoints, topic, timeout)
-    if as_json:
-        print_json({"ok": report.ok, **asdict(report)})
-    else:
-        rows = [
-            [it.topic, it.partition, it.start_offset, it.end_offset - 1, it.object_name]
-            for it in report.damage
-        ]
-        if rows:
-            print_table(["TOPIC", "PARTITION", "FIRST", "LAST", "MISSING OR DAMAGED OBJECT"], rows)
-        verdict = (
-            "all are intact" if report.ok else f"{counted(report.damaged_offsets, 'offset')} cannot be read"
-        )
-        say(f"checked {counted(report.records, 'archived record')}: {verdict}")
-        for each in report.objects:
-            if not each.damage:
-                say(f"{each.name} of {each.topic} is damaged where it holds no records")
-        if not report.ok:
-            note(NO_MARKER if report.marker_missing else WAYS_OUT)
-    raise typer.Exit(0 if report.ok else 1)
+    rows = [
+        [it.topic, it.partition, it.start_offset, it.end_offset - 1, it.object_name] for it in report.damage
+    ]
+    if rows:
+        yield Table(["TOPIC", "PARTITION", "FIRST", "LAST", "MISSING OR DAMAGED OBJECT"], rows)
+    verdict = "all are intact" if report.ok else f"{counted(report.damaged_offsets, 'offset')} cannot be read"
+    yield (f"checked {counted(report.records, 'archived record')}: {verdict}")
+    for each in report.objects:
+        if not each.damage:
+            yield (f"{each.name} of {each.topic} is damaged where it holds no records")
+    if not report.ok:
+        yield Note(NO_MARKER if report.marker_missing else WAYS_OUT)
 
 
 app.command("repair")(repair)

@@ -1,13 +1,12 @@
-"""``holdfast backup`` and ``holdfast restore``: copies of a running cluster, and data made of them."""
+"""Defines ``holdfast backup``, which copies a running cluster, and ``holdfast restore``."""
 
 from __future__ import annotations
 
-import asyncio
 import difflib
 import shlex
 import sys
 import time as clock
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -15,11 +14,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from typer.core import TyperGroup
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.options import Yes
 from holdfast.cli.framework.times import parse_duration, parse_moment
 from holdfast.cli.output.gaps import describe_ranges
-from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
+from holdfast.cli.output.printing import attributes, note
+from holdfast.cli.output.progress import ProgressLine
+from holdfast.cli.output.results import Result, Table, Text
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.text.sizes import counted, human_bytes
@@ -29,7 +31,8 @@ if TYPE_CHECKING:
     import holdfast
     from holdfast import ArchiveGap
     from holdfast.backup.pruning import Pruned
-    from holdfast.backup_format.catalog import Point
+    from holdfast.backup.restoring import Restored
+    from holdfast.backup_format.catalog import Catalog, Point
 
 _TAKE = "take"
 #: Pruning reads all points and tables, so frequent backups do not prune each time.
@@ -58,15 +61,16 @@ app = typer.Typer(
     no_args_is_help=True,
 )
 
-Place = Annotated[
+Location = Annotated[
     str,
     typer.Argument(metavar="DIR", help="A directory, or an object store such as s3://bucket/folder."),
 ]
 
 
-@app.command(_TAKE)
+@command(app, _TAKE, timeout=None)
 def take(
-    place: Place,
+    session: Session,
+    location: Location,
     full: Annotated[
         bool,
         typer.Option(
@@ -91,14 +95,12 @@ def take(
             help="After the backup, prune backups that are older than this, such as 30d.",
         ),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """Take a backup of a running cluster.
 
     Later runs copy only new data. `holdfast backup DIR` is short for this command.
     """
-    from holdfast.cli.framework.session import with_client
+    import asyncio
 
     pause = None if every is None else _duration(every, "--every")
     kept = None if keep is None else _duration(keep, "--keep")
@@ -107,11 +109,11 @@ def take(
         due = prune_at = clock.monotonic()
         while True:
             try:
-                await _take(bus, place, full, as_json)
+                await _take(bus, location, full)
                 if kept is not None and clock.monotonic() >= prune_at:
                     prune_at = clock.monotonic() + min(kept / 2, _PRUNE_EVERY_S)
-                    if (await asyncio.to_thread(_prune, place, kept, as_json)).wants_tables:
-                        await _take(bus, place, True, as_json)
+                    if (await asyncio.to_thread(_prune, location, kept)).wants_tables:
+                        await _take(bus, location, True)
             except HoldfastError as error:
                 if pause is None or not error.retriable:
                     raise
@@ -121,26 +123,20 @@ def take(
             due = max(due + pause, clock.monotonic())
             await asyncio.sleep(due - clock.monotonic())
 
-    with_client(endpoints, work)
+    session.call(work)
 
 
-async def _take(bus: holdfast.Client, place: str, full: bool, as_json: bool) -> None:
-
-    shown = _Shown("copied")
-    try:
-        point = await bus.backup(place, full=full, report=shown.show)
-    finally:
-        shown.clear()
-    if as_json:
-        print_json(_as_dict(point) | {"received_bytes": shown.count})
-    else:
-        say(f"log index {point.index}, {_time(point)}: {human_bytes(shown.count)} copied")
+async def _take(bus: holdfast.Client, location: str, full: bool) -> None:
+    with ProgressLine(lambda count: f"{human_bytes(count)} copied") as progress:
+        point = await bus.backup(location, full=full, report=progress.update)
+    text = f"log index {point.index}, {_time(point)}: {human_bytes(progress.count)} copied"
+    Result(_as_dict(point) | {"received_bytes": progress.count}, text).print()
     sys.stdout.flush()
 
 
-@app.command("prune")
+@command(app, "prune")
 def prune(
-    place: Place,
+    location: Location,
     keep: Annotated[
         str,
         typer.Option(
@@ -152,40 +148,35 @@ def prune(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would be removed, and remove nothing.")
     ] = False,
-    as_json: Json = False,
 ) -> None:
     """Remove old backups, and the files that only they need."""
-    if _prune(place, _duration(keep, "--keep"), as_json, dry_run=dry_run).wants_tables:
+    if _prune(location, _duration(keep, "--keep"), dry_run=dry_run).wants_tables:
         note("pruning stops at the last copy of the tables, which is old: take the next backup with --full")
 
 
-def _prune(place: str, keep: float, as_json: bool, *, dry_run: bool = False) -> Pruned:
+def _prune(location: str, keep: float, *, dry_run: bool = False) -> Pruned:
     import holdfast.backup
 
-    done = holdfast.backup.prune(place, keep=keep, dry_run=dry_run)
+    done = holdfast.backup.prune(location, keep=keep, dry_run=dry_run)
     start = format_time(done.from_us)
-    if as_json:
-        counts = {"points": done.points, "files": done.files, "bytes": done.bytes}
-        print_json({"pruned": counts, "dry_run": dry_run, "restorable_from": start})
-    else:
-        say(
-            f"{'would remove' if dry_run else 'removed'} {done.points} points and {done.files} files, "
-            f"{human_bytes(done.bytes)}; restorable from {start}"
-        )
+    Result(
+        {"pruned": attributes(done, "points files bytes"), "dry_run": dry_run, "restorable_from": start},
+        f"{'would remove' if dry_run else 'removed'} {done.points} points and {done.files} files, "
+        f"{human_bytes(done.bytes)}; restorable from {start}",
+    ).print()
     sys.stdout.flush()
     return done
 
 
-@app.command("status")
+@command(app, "status")
 def status(
-    place: Place,
+    location: Location,
     max_age: Annotated[
         str | None,
         typer.Option(
             "--max-age", metavar="DURATION", help="Fail if the last backup is older than this, such as 2h."
         ),
     ] = None,
-    as_json: Json = False,
 ) -> None:
     """Show the age of the last restorable backup.
 
@@ -195,33 +186,31 @@ def status(
     from holdfast.file_stores.targets import open_target
 
     limit = None if max_age is None else _duration(max_age, "--max-age")
-    catalog = Catalog.existing(open_target(place), recent=True)
+    catalog = Catalog.existing(open_target(location), recent=True)
     index = catalog.newest()
     point = next(point for point in catalog.points if point.index == index)
     age = max(0, round(clock.time() - point.time_us / 1e6))
-    if as_json:
-        print_json(_as_dict(point) | {"age_seconds": age})
-    else:
-        say(f"log index {point.index}, {_time(point)}: {timedelta(seconds=age)} ago")
+    text = f"log index {point.index}, {_time(point)}: {timedelta(seconds=age)} ago"
+    Result(_as_dict(point) | {"age_seconds": age}, text).print()
     if limit is not None and age > limit:
         raise FailedPreconditionError(
-            f"the last backup at {place} is older than {max_age}; check the job that runs `holdfast backup`"
+            f"the last backup at {location} is older than {max_age}; "
+            "check the job that runs `holdfast backup`"
         )
 
 
-@app.command("list")
-def list_points(place: Place, as_json: Json = False) -> None:
+@command(app, "list")
+def list_points(location: Location) -> Result:
     """List the backups, and the log indexes and times that can be restored."""
     from holdfast.backup_format.catalog import Catalog
     from holdfast.file_stores.targets import open_target
 
-    catalog = Catalog.existing(open_target(place))
-    ranges = catalog.ranges()
-    if as_json:
-        for point in catalog.points:
-            print_json(_as_dict(point))
-        return
-    print_table(
+    catalog = Catalog.existing(open_target(location))
+    return Result([_as_dict(point) for point in catalog.points], _describe_catalog(catalog))
+
+
+def _describe_catalog(catalog: Catalog) -> Iterator[Text]:
+    yield Table(
         ["INDEX", "TIME", "ADDED", "TABLES", "PARTITIONS", "RECORDS"],
         [
             [
@@ -235,17 +224,17 @@ def list_points(place: Place, as_json: Json = False) -> None:
             for point in catalog.points
         ],
     )
-    for found in ranges:
-        say(
+    for found in catalog.ranges():
+        yield (
             f"restorable: every index from {found.first} to {found.last}, "
             f"every time from {format_time(found.from_us)} to {format_time(found.until_us)}"
         )
     for name in catalog.damaged:
-        say(f"damaged: {name}")
+        yield (f"damaged: {name}")
 
 
-@app.command("verify")
-def verify(place: Place, as_json: Json = False) -> None:
+@command(app, "verify")
+def verify(location: Location) -> Result:
     """Read a whole backup and report damaged or missing files.
 
     The exit code is 1 if there are any.
@@ -253,31 +242,20 @@ def verify(place: Place, as_json: Json = False) -> None:
     from holdfast.backup import checking
     from holdfast.file_stores.targets import open_target
 
-    shown = _Shown("read")
-    try:
-        found = checking.verify(open_target(place), shown.show)
-    finally:
-        shown.clear()
-    if as_json:
-        print_json(
-            {
-                "points": found.points,
-                "files": found.files,
-                "bytes": found.bytes,
-                "problems": list(found.problems),
-            }
-        )
-    else:
-        for problem in found.problems:
-            say(problem)
-        verdict = f"{len(found.problems)} problems" if found.problems else "whole"
-        say(f"{found.points} points, {found.files} files, {human_bytes(found.bytes)}: {verdict}")
-    if found.problems:
-        raise typer.Exit(1)
+    with ProgressLine(lambda count: f"{human_bytes(count)} read") as progress:
+        found = checking.verify(open_target(location), progress.update)
+    verdict = f"{len(found.problems)} problems" if found.problems else "whole"
+    return Result(
+        attributes(found, "points files bytes problems"),
+        found.problems,
+        f"{found.points} points, {found.files} files, {human_bytes(found.bytes)}: {verdict}",
+        exit_code=1 if found.problems else 0,
+    )
 
 
+@command()
 def restore(
-    place: Place,
+    location: Location,
     data_dir: Annotated[
         Path, typer.Option("--data-dir", metavar="NEW", help="A new or empty directory for the data.")
     ],
@@ -317,7 +295,7 @@ def restore(
             help="Leave out the archived records that are missing or damaged in the backup, and list them.",
         ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Yes = False,
     without_tokens: Annotated[
         bool,
         typer.Option(
@@ -325,8 +303,7 @@ def restore(
             help="Revoke all tokens. Otherwise, tokens that were revoked after the backup work again.",
         ),
     ] = False,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Create a data directory for a new cluster from a backup.
 
     The first broker of the new cluster uses the directory. Without --index or --time, the command restores
@@ -339,89 +316,75 @@ def restore(
     time_us = None if time is None else parse_moment(time, "--time")
     if time_us is not None and index is not None:
         raise typer.BadParameter("give --index or --time, not both.", param_hint="'--index'")
-    shown = _Shown("log index", size=False)
+    progress = ProgressLine(lambda count: f"log index {count:,}")
 
     def ask(gaps: Sequence[ArchiveGap]) -> None:
-        shown.clear()
-        # The backup stays as it is, so for a script the option is consent enough.
+        progress.clear()
+        # A restore does not change the backup, so a script needs only --skip-damaged and not --yes.
         if not yes and sys.stdin.isatty():
             for line in describe_ranges(gaps):
                 note(f"missing or damaged in the backup: {line}")
-            confirm(
-                yes,
-                "",
-                "Restore without these records?",
-                "the restore was not finished",
-                f"the new cluster at {data_dir}",
-            )
+            cluster = f"the new cluster at {data_dir}"
+            confirm(yes, "", "Restore without these records?", "the restore was not finished", cluster)
 
-    try:
+    with progress:
         done = restoring.restore(
-            open_target(place),
+            open_target(location),
             data_dir,
             index=index,
             time=time_us,
             node_id=node_id,
             cluster_id=cluster_id,
-            report=shown.show,
+            report=progress.update,
             keep_tokens=not without_tokens,
             archive=archive,
             skip_damaged=skip_damaged,
             on_gaps=ask,
         )
-    finally:
-        shown.clear()
     if done.gaps:
         _audit_gaps(data_dir, done.gaps)
-    if as_json:
-        print_json(
-            {
-                "index": done.index,
-                "time": format_time(done.time_us),
-                "checked_index": done.checked,
-                "tokens": done.tokens,
-                "delayed": done.delayed,
-                "overdue": done.overdue,
-                "erased": done.erased,
-                "needs_vacuum": done.needs_vacuum,
-                "partitions": done.partitions,
-                "records": done.records,
-                "data_dir": str(data_dir),
-                "archive": done.archive,
-                "gaps": done.gaps,
-                "node_id": node_id,
-                "cluster_id": done.cluster,
-            }
-        )
-        return
-    say(
+    facts = {
+        "index": done.index,
+        "time": format_time(done.time_us),
+        "checked_index": done.checked,
+        **attributes(done, "tokens delayed overdue erased needs_vacuum partitions records"),
+        "data_dir": str(data_dir),
+        **attributes(done, "archive gaps"),
+        "node_id": node_id,
+        "cluster_id": done.cluster,
+    }
+    return Result(facts, _describe_restore(done, data_dir, node_id, archive))
+
+
+def _describe_restore(done: Restored, data_dir: Path, node_id: str, archive: str | None) -> Iterator[str]:
+    yield (
         f"{data_dir} holds log index {done.index}, {format_time(done.time_us)}: "
         f"{counted(done.records, 'record')} in {counted(done.partitions, 'partition')}"
     )
-    say(f"the data up to log index {done.checked} matches the checksums that the cluster reported")
+    yield (f"the data up to log index {done.checked} matches the checksums that the cluster reported")
     for line in describe_ranges(done.gaps):
-        say(f"gap: {line} were not restored, because they are missing or damaged in the backup")
+        yield (f"gap: {line} were not restored, because they are missing or damaged in the backup")
     if done.archive:
-        say(f"the archive of the new cluster is {done.archive}")
+        yield (f"the archive of the new cluster is {done.archive}")
     elif archive is not None:
-        say(f"{archive} was not used, because the cluster had no archive at that log index")
+        yield (f"{archive} was not used, because the cluster had no archive at that log index")
     if done.delayed:
-        say(
+        yield (
             f"{done.delayed:,} delayed records wait; {done.overdue:,} are overdue and will be delivered at "
             "once, even if the old cluster has delivered them"
         )
     if done.erased:
-        say(f"{done.erased:,} records were erased again, because their keys were erased later")
+        yield (f"{done.erased:,} records were erased again, because their keys were erased later")
     if done.needs_vacuum:
-        say(f"remove the bytes of erased records: holdfast vacuum --data-dir {shlex.quote(str(data_dir))}")
+        yield (f"remove the bytes of erased records: holdfast vacuum --data-dir {shlex.quote(str(data_dir))}")
     if done.tokens:
-        say(
+        yield (
             f"{done.tokens:,} tokens work again, including any that were revoked after the backup; "
             "--without-tokens revokes them all"
         )
     named = "" if node_id == "n1" else f" --node-id {node_id}"
     named += "" if done.cluster == "holdfast" else f" --set cluster_id={done.cluster}"
-    say(f"start the broker: holdfast serve --data-dir {shlex.quote(str(data_dir))}{named}")
+    yield (f"start the broker: holdfast serve --data-dir {shlex.quote(str(data_dir))}{named}")
 
 
 def _duration(text: str, option: str) -> float:
@@ -443,37 +406,12 @@ def _as_dict(point: Point) -> dict[str, Any]:
     }
 
 
-class _Shown:
-    """Shows a count on one line of standard error, if that is a terminal."""
-
-    def __init__(self, what: str, *, size: bool = True) -> None:
-        self._what = what
-        self._size = size
-        self._wanted = sys.stderr.isatty()
-        self._next = 0.0
-        self.count = 0
-
-    def show(self, count: int) -> None:
-
-        self.count = count
-        if self._wanted and clock.monotonic() >= self._next:
-            self._next = clock.monotonic() + 0.2
-            text = f"{human_bytes(count)} {self._what}" if self._size else f"{self._what} {count:,}"
-            print(f"\r\x1b[K{text}", end="", file=sys.stderr, flush=True)
-
-    def clear(self) -> None:
-        if self._wanted and self._next:
-            print("\r\x1b[K", end="", file=sys.stderr, flush=True)
-
-
 def _audit_gaps(data_dir: Path, gaps: Sequence[ArchiveGap]) -> None:
     """Record in the restored cluster's audit trail, if it has one, that records were given up."""
-    from time import time_ns
-
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage.identity import open_existing
 
     event = AuditEvent("restore with gaps", "cluster", {"gaps": list(describe_ranges(gaps))})
     with open_existing(data_dir) as (store, _, node_id):
-        append_offline(store.writer(), event, node_id, time_ns() // 1000)
+        append_offline(store.writer(), event, node_id, clock.time_ns() // 1000)
         store.commit()

@@ -2,30 +2,42 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
-from holdfast.cli.output.printing import note, print_json, print_result
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.options import find_target
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Result
+from holdfast.errors import (
+    BrokerExistsError,
+    ConfigurationError,
+    FailedPreconditionError,
+    HoldfastError,
+    UnavailableError,
+    UnknownBrokerError,
+)
 
 if TYPE_CHECKING:
     from holdfast import ClusterInfo, SyncClient
 
-#: How often the cluster is asked how far it is, seconds.
-_LOOK_S = 0.25
-#: How long a broker may take to tell its status, seconds.
+#: The seconds between two requests for the progress of a change.
+_POLL_S = 0.25
+#: The seconds that a broker has to report its status.
 _STATUS_S = 2.0
 _BROKER_HINT = "'ID=HOST:PORT/PEERPORT'"
 _CATCHES_UP = "catches up"
 _KEEP_DATA = "keep its data directory until `holdfast export-lost` has saved the records that only it has"
-#: That a new broker catches up is worth a line after so long, seconds.
-_SOON_S = 5.0
-#: A new broker that the leader has not reached for so long is not waited for any more, seconds.
-_AWAY_S = 10.0
-#: A distant standby of a busy cluster always lags a little. Below so many seconds it has caught up.
+#: The command reports that a new broker is catching up only after this many seconds.
+_QUIET_S = 5.0
+#: The command stops waiting for a new broker that the leader has not reached for this many seconds.
+_UNREACHABLE_S = 10.0
+#: A distant standby of a busy cluster always lags a little. A lag below these seconds counts as caught up.
 _CAUGHT_UP_S = 1.0
 
 NewBroker = Annotated[
@@ -40,40 +52,30 @@ NoWait = Annotated[
     bool,
     typer.Option("--no-wait", help="Return immediately. The cluster finishes the change in the background."),
 ]
-_TIMEOUT = 30.0
 
 
 def register(app: typer.Typer) -> None:
     """Add the commands to ``holdfast cluster``."""
-    for name, command in (
-        ("found", found),
-        ("add", add),
-        ("remove", remove),
-        ("replace", replace),
-        ("lead", lead),
-        ("switch", switch),
-        ("upgrade", upgrade),
-        ("rewind-clock", rewind_clock),
-    ):
-        app.command(name)(command)
+    for each in (found, add, remove, replace, lead, switch, upgrade, rewind_clock):
+        app.command()(each)
 
 
-def found(
-    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(timeout=30.0)
+def found(session: Session) -> Result:
     """Found a new cluster whose brokers run with auto_found=false.
 
     All brokers must be running and have no data.
     """
     from holdfast.cli.actions.cluster_waiting import found_when_up
-    from holdfast.cli.framework.session import with_unopened_client
 
-    leader = with_unopened_client(endpoints, lambda bus: found_when_up(bus, timeout))
+    leader = session.call_unopened(lambda bus: found_when_up(bus, session.timeout))
     text = "the cluster is founded" if leader is None else f"the cluster was founded before; {leader} leads"
-    print_result(text, {"founded": leader is None}, as_json=as_json)
+    return Result({"founded": leader is None}, text)
 
 
+@command(timeout=30.0)
 def add(
+    session: Session,
     brokers: Annotated[
         list[str],
         typer.Argument(
@@ -81,11 +83,9 @@ def add(
             help="Each new broker's ID, and the address at which the other brokers reach it.",
         ),
     ],
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
+    *,
     no_wait: NoWait = False,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Add brokers that were started with `holdfast serve --join`.
 
     A new broker first copies all data. It starts to vote when that makes the number of voters odd, so add
@@ -97,11 +97,11 @@ def add(
     from holdfast.cli.actions.member_checks import still_to_add
 
     wanted = _parse(brokers)
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         new = still_to_add(_status(bus), wanted)
         with _reporting_progress(bus, adding=new):
             if new:
-                add_when_up(lambda: bus.add_brokers(new), timeout)
+                add_when_up(lambda: bus.add_brokers(new), session.timeout)
             for node_id in wanted:
                 note(
                     f"{node_id} "
@@ -109,31 +109,23 @@ def add(
                 )
             if not no_wait:
                 _follow(bus, list(wanted))
-    if as_json:
-        print_json({"added": list(new)})
+    return Result({"added": list(new)})
 
 
-def replace(
-    old: NodeId,
-    new: NewBroker,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    no_wait: NoWait = False,
-    as_json: Json = False,
-) -> None:
+@command(timeout=30.0)
+def replace(session: Session, old: NodeId, new: NewBroker, *, no_wait: NoWait = False) -> Result:
     """Replace a running or lost broker with a new one.
 
     Start the new broker with `holdfast serve --join` first.
     """
     from holdfast.cli.actions.cluster_waiting import add_when_up
     from holdfast.cli.actions.member_checks import check_names, still_to_add
-    from holdfast.errors import BrokerExistsError
 
     wanted = _parse([new])
     if len(wanted) != 1:
         raise typer.BadParameter("name one new broker.", param_hint=_BROKER_HINT)
     ((node_id, (client, peer)),) = wanted.items()
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         status = _status(bus)
         check_names(status, [old])
         is_new = bool(still_to_add(status, wanted))
@@ -145,30 +137,29 @@ def replace(
             )
         with _reporting_progress(bus, adding=[node_id], removing=[old]):
             if is_new:
-                add_when_up(lambda: bus.replace_broker(old, node_id, client=client, peer=peer), timeout)
+                add_when_up(
+                    lambda: bus.replace_broker(old, node_id, client=client, peer=peer), session.timeout
+                )
                 note(f"{node_id} was added and is copying all data; {old} is removed when {node_id} votes")
             else:
                 note(f"{node_id} was added in the place of {old} already")
             if not no_wait:
                 _follow(bus, [node_id], gone=old)
-    if as_json:
-        print_json({"added": [node_id] if is_new else [], "replaces": old})
+    return Result({"added": [node_id] if is_new else [], "replaces": old})
 
 
+@command(timeout=30.0)
 def remove(
+    session: Session,
     brokers: Annotated[list[str], typer.Argument(metavar="ID…", help="The IDs of the brokers to remove.")],
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Remove brokers from the cluster, one at a time.
 
     The process of a removed broker exits. To shrink from three brokers to one, name two.
     """
     from holdfast.cli.actions.member_checks import fragile_pair, still_to_remove
-    from holdfast.errors import UnknownBrokerError
 
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         status = _status(bus)
         leaving = still_to_remove(status, brokers)
         for node_id in dict.fromkeys(brokers):
@@ -186,58 +177,53 @@ def remove(
                 note(f"{node_id} was removed; {advice}")
     for line in fragile_pair(status, without=brokers):
         note(line)
-    if as_json:
-        print_json({"removed": leaving})
+    return Result({"removed": leaving})
 
 
+@command(timeout=30.0)
 def lead(
+    session: Session,
     node_id: Annotated[
         str, typer.Argument(metavar="[ID]", help="The new leader. Default: the first broker that is ready.")
     ] = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Make another broker the leader, for example before maintenance."""
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         leader = bus.transfer_leadership(node_id)
-    print_result(f"{leader} leads", {"leader": leader}, as_json=as_json)
+    return Result({"leader": leader}, f"{leader} leads")
 
 
+@command(timeout=60.0)
 def switch(
+    session: Session,
     site: Annotated[str, typer.Argument(metavar="SITE", help="The standby site that takes over.")],
     yes: Annotated[
         bool, typer.Option("--yes", "-y", help="Do not ask if the site has fewer brokers.")
     ] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 60.0,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Make a standby site the active one, without losing a record.
 
     The former site becomes the standby. A switch that has begun continues if this command is interrupted.
     """
-    from holdfast.cli.framework.confirming import confirm
-    from holdfast.errors import FailedPreconditionError
 
     site = site.strip().lower()
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         if (health := bus.cluster_health(timeout=_STATUS_S)).leader_id is None:
             note(f"a switch needs a leader, and waits for one; {health.problem}")
         try:
-            leader = bus.switch_site(site, allow_fewer=yes, timeout=timeout)
+            leader = bus.switch_site(site, allow_fewer=yes, timeout=session.timeout)
         except FailedPreconditionError as error:
             if "voters_after" not in error.metadata:
                 raise
             what = "reduces the voters from {voters_before} to {voters_after}".format_map(error.metadata)
             confirm(yes, f"the switch {what}", f"The switch {what}. Continue?", "nothing was changed")
-            leader = bus.switch_site(site, allow_fewer=True, timeout=timeout)
-    print_result(
-        f"site {site} is active; {leader} leads", {"active_site": site, "leader": leader}, as_json=as_json
-    )
+            leader = bus.switch_site(site, allow_fewer=True, timeout=session.timeout)
+    return Result({"active_site": site, "leader": leader}, f"site {site} is active; {leader} leads")
 
 
+@command(timeout=30.0)
 def upgrade(
+    session: Session,
     without: Annotated[
         list[str] | None,
         typer.Option(
@@ -246,48 +232,43 @@ def upgrade(
             help="Do not wait for this lost broker or absent standby. May be repeated.",
         ),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Finish an upgrade now, and enable the new release's features.
 
     After this command, brokers cannot return to the old release.
     """
     from holdfast.cli.actions.member_checks import check_names
 
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         if without:
             check_names(_status(bus), without)
         bus.upgrade_cluster(without=without or ())
         level = bus.status().level
-    print_result(f"the cluster is at feature level {level}", {"level": level}, as_json=as_json)
+    return Result({"level": level}, f"the cluster is at feature level {level}")
 
 
-def rewind_clock(
-    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 240.0, as_json: Json = False
-) -> None:
+@command(timeout=240.0)
+def rewind_clock(session: Session) -> Result:
     """Reset append times after a broker's clock was ahead.
 
     Correct the clocks of all brokers first. New records then get the current time, and stored records keep
     their append times.
     """
-    with _connect(endpoints, timeout) as bus:
+    with _connect(session) as bus:
         bus.rewind_clock()
-    print_result("new records are stamped with the leader's wall clock", {"rewound": True}, as_json=as_json)
+    return Result({"rewound": True}, "new records are stamped with the leader's wall clock")
 
 
-def _connect(endpoints: str, timeout: float) -> SyncClient:
+def _connect(session: Session) -> SyncClient:
     from holdfast import connect_sync
 
-    addresses, target = find_target(endpoints)
-    return connect_sync(addresses, context="", timeout=timeout, **target.security)
+    addresses, target = find_target(session.endpoints)
+    return connect_sync(addresses, context="", timeout=session.timeout, **target.security)
 
 
 def _parse(texts: list[str]) -> dict[str, tuple[str, str]]:
     """Return the client and the peer address of each broker, by node id."""
     from holdfast.common.members import parse_members
-    from holdfast.errors import ConfigurationError
 
     try:
         members = parse_members(",".join(texts))
@@ -310,7 +291,6 @@ def _reporting_progress(
 ) -> Iterator[None]:
     """Say what is done and what is left after Ctrl-C, and after an error in the middle of a change."""
     from holdfast.cli.actions.member_checks import describe_progress
-    from holdfast.errors import HoldfastError
 
     try:
         yield
@@ -324,23 +304,20 @@ def _reporting_progress(
         if isinstance(error, KeyboardInterrupt):
             note("interrupted; the leader may still finish the step that was in flight")
         elif members.isdisjoint(adding) and members.issuperset(removing):
-            raise  # nothing was changed, and the error says why
+            raise  # Nothing was changed, and the error says why.
         for line in describe_progress(status, adding, removing):
             note(line)
         raise
 
 
 def _follow(bus: SyncClient, node_ids: list[str], gone: str = "") -> None:
-    """Say how far new brokers are, until each votes or stands by and ``gone`` is no member any more.
+    """Report the progress of new brokers until each votes or is a standby, and ``gone`` has been removed.
 
     Raises:
         UnavailableError: one of them cannot be reached any more.
     """
-    import time
 
-    from holdfast.errors import UnavailableError
-
-    told: dict[str, str] = {}
+    reported: dict[str, str] = {}
     began = time.monotonic()
     seen = dict.fromkeys(node_ids, began)
     while True:
@@ -349,22 +326,21 @@ def _follow(bus: SyncClient, node_ids: list[str], gone: str = "") -> None:
         now = time.monotonic()
         seen |= {node_id: now for node_id in node_ids if node_id not in members or members[node_id].connected}
         for node_id in node_ids:
-            if now - seen[node_id] > _AWAY_S:
+            if now - seen[node_id] > _UNREACHABLE_S:
                 raise UnavailableError(
-                    f"the leader has not reached {node_id} for {_AWAY_S:.0f} s; it is a member, and "
-                    "continues "
-                    "when it returns. `holdfast cluster remove` removes it",
+                    f"the leader has not reached {node_id} for {_UNREACHABLE_S:.0f} s; it is a member, and "
+                    "continues when it returns. `holdfast cluster remove` removes it",
                     metadata={"node": node_id},
                 )
-        words = {node_id: _progress(members, node_id) for node_id in node_ids if node_id in members}
-        for node_id, word in words.items():
-            if told.get(node_id) != word and (word != _CATCHES_UP or now - began > _SOON_S):
-                told[node_id] = word
-                note(f"{node_id} {word}")
-        settled = all(words.get(node_id, _CATCHES_UP) != _CATCHES_UP for node_id in node_ids)
+        states = {node_id: _progress(members, node_id) for node_id in node_ids if node_id in members}
+        for node_id, state in states.items():
+            if reported.get(node_id) != state and (state != _CATCHES_UP or now - began > _QUIET_S):
+                reported[node_id] = state
+                note(f"{node_id} {state}")
+        settled = all(states.get(node_id, _CATCHES_UP) != _CATCHES_UP for node_id in node_ids)
         if settled and gone not in members:
             return
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
 
 
 def _progress(members: Mapping[str, Any], node_id: str) -> str:
@@ -380,7 +356,7 @@ def _progress(members: Mapping[str, Any], node_id: str) -> str:
     if not member.connected or not member.match_index or member.lag_entries or member.replaces:
         return _CATCHES_UP
     if voters % 2 == 0 or others:
-        return _CATCHES_UP  # it will vote in a moment, or once another new one has caught up as well
+        return _CATCHES_UP  # It votes in a moment, or as soon as another new broker has caught up.
     return (
         "has all data and stands by: it votes once one more broker is added, for "
         f"{voters + 1} voters survive no more losses than {voters}"

@@ -10,19 +10,23 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, find_target, parse_size
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import find_target, parse_size
 from holdfast.cli.local.console import check_installed
 from holdfast.cli.output.printing import note, to_json
+from holdfast.cli.output.results import wants_json
 
 _ALL_INTERFACES = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 _LOOPBACK = ("127.0.0.1", "::1", "localhost")
 
 
+@command(timeout=None)
 def console(
+    session: Session,
     listen: Annotated[
         str, typer.Option("--listen", metavar="HOST:PORT", help="The address for browsers and HTTP clients.")
     ] = "127.0.0.1:7480",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    *,
     ca: Annotated[
         Path | None,
         typer.Option(
@@ -75,7 +79,6 @@ def console(
         int,
         typer.Option("--max-sessions", min=1, metavar="N", help="The maximum number of signed-in browsers."),
     ] = 1000,
-    as_json: Json = False,
 ) -> None:
     """Serve the web console and the HTTP API in the foreground.
 
@@ -92,7 +95,7 @@ def console(
     from holdfast.web.prefix import parse_prefix
     from holdfast.web.settings import Settings
 
-    addresses, target = find_target(endpoints)
+    addresses, target = find_target(session.endpoints)
     if target.cert is not None and ca is None:
         addresses = [_token_address(address) for address in addresses]
         note(f"visitors sign in with tokens, so the console uses the ports for tokens: {','.join(addresses)}")
@@ -119,7 +122,7 @@ def console(
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with server.listen(host, port) as listener, suppress(KeyboardInterrupt):
         url = _url(host, listener.getsockname()[1], https=tls_cert is not None)
-        ready = to_json({"url": url}) if as_json else f"console: {url}"
+        ready = to_json({"url": url}) if wants_json() else f"console: {url}"
         app = create_app(settings)
         server.Server(app, lambda: print(ready, flush=True), tls_cert, tls_key).run([listener])
 

@@ -6,11 +6,14 @@ from typing import Annotated, Literal
 
 import typer
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import Attempts, StopAfter
 from holdfast.cli.framework.times import parse_position, parse_seconds
 
 
+@command(timeout=None)
 def consume(
+    session: Session,
     topics: Annotated[list[str], typer.Argument(metavar="TOPIC…", help="The topics to read.")],
     group: Annotated[
         str,
@@ -27,9 +30,7 @@ def consume(
             "or a time.",
         ),
     ] = "earliest",
-    limit: Annotated[
-        int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="Stop after this many records.")
-    ] = None,
+    limit: StopAfter = None,
     idle: Annotated[
         float | None,
         typer.Option(
@@ -65,8 +66,6 @@ def consume(
             "--name", metavar="NAME", help="A name for this member, shown by `holdfast group describe`."
         ),
     ] = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """Print and acknowledge a group's records until Ctrl-C.
 
@@ -76,7 +75,6 @@ def consume(
     --dead-letter define the group if it does not exist.
     """
     from holdfast.cli.actions.consuming import ConsumeRequest, MemberRequest, print_group
-    from holdfast.cli.framework.session import with_client
 
     initial = parse_position(start, "--from")
     if initial.kind == "offset":
@@ -92,4 +90,4 @@ def consume(
         name=name,
         wants=MemberRequest(member, ordering, attempts, dead_letter),
     )
-    with_client(endpoints, lambda bus: print_group(bus, request, as_json=as_json))
+    session.call(lambda bus: print_group(bus, request))

@@ -1,4 +1,4 @@
-"""``holdfast context …``: names for clusters, with what is needed to speak to them."""
+"""Defines ``holdfast context``, which saves the addresses and credentials of clusters under names."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.framework.options import Json, find_target, split_endpoints
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.framework.command import command
+from holdfast.cli.framework.options import find_target, split_endpoints
+from holdfast.cli.output.results import Note, Result, Table
 from holdfast.errors import FailedPreconditionError
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ app = typer.Typer(
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the context.", show_default=False)]
 
 
-@app.command("add")
+@command(app, "add")
 def add(
     name: Name,
     brokers: Annotated[
@@ -69,8 +70,7 @@ def add(
         bool, typer.Option("--replace", help="Replace an existing context of this name.")
     ] = False,
     in_use: Annotated[bool, typer.Option("--use", help="Also make this context the default.")] = False,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Save a cluster's addresses and credentials under a name.
 
     The context stores the paths of the files, and does not copy them.
@@ -97,52 +97,41 @@ def add(
         contexts.add(name, target)
         if in_use:
             contexts.current = name
-    if as_json:
-        print_json(_as_dict(target, name=name, current=contexts.current == name))
+    facts = _as_dict(target, name=name, current=contexts.current == name)
     if in_use:
-        _say_what_goes_before()
-    elif not as_json:
-        note(f"added; use it by `holdfast context use {name}`, --context {name} or HOLDFAST_CONTEXT={name}")
+        return Result(facts, notes=_override_notes())
+    advice = f"use it by `holdfast context use {name}`, --context {name} or HOLDFAST_CONTEXT={name}"
+    return Result(facts, Note(f"added; {advice}"))
 
 
-@app.command("use")
+@command(app, "use")
 def use(
     name: Annotated[
         str, typer.Argument(metavar="[NAME]", help="The name of the context.", show_default=False)
     ] = "",
     none: Annotated[bool, typer.Option("--none", help="Use the brokers on this machine again.")] = False,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Set the default context for commands and programs."""
-
     if bool(name) is none:
         raise typer.BadParameter("give a name, or --none.", param_hint="'NAME'")
     with _file().change() as contexts:
         if name:
             contexts.get(name)
         contexts.current = name
-    if as_json:
-        print_json({"current": name or None})
-    _say_what_goes_before()
+    return Result({"current": name or None}, notes=_override_notes())
 
 
-@app.command("list")
-def list_contexts(as_json: Json = False) -> None:
+@command(app, "list")
+def list_contexts() -> Result:
     """List the contexts. A * marks the default context."""
-
     contexts = _file().read()
-    rows = sorted(contexts.targets.items())
-    if as_json:
-        for name, target in rows:
-            print_json(_as_dict(target, name=name, current=name == contexts.current))
-        return
-    print_table(
-        ["", "NAME", "BROKERS", "CREDENTIALS"],
-        [["*" * (name == contexts.current), name, target.endpoints, _shown(target)] for name, target in rows],
-    )
+    targets = sorted(contexts.targets.items())
+    facts = [_as_dict(target, name=name, current=name == contexts.current) for name, target in targets]
+    rows = [["*" * (name == contexts.current), name, it.endpoints, _shown(it)] for name, it in targets]
+    return Result(facts, Table(["", "NAME", "BROKERS", "CREDENTIALS"], rows))
 
 
-@app.command("show")
+@command(app, "show")
 def show(
     name: Annotated[
         str,
@@ -152,35 +141,28 @@ def show(
             show_default=False,
         ),
     ] = "",
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Show the addresses and credentials of a context."""
-
     if name:
         found = _as_dict(_file().read().get(name))
     else:
         addresses, target = find_target("")
         found = _as_dict(target) | {"endpoints": ",".join(addresses)}
-    if as_json:
-        print_json(found)
-        return
-    for what, value in found.items():
-        say(f"{what:<11}{value}")
+    return Result(found, (f"{what:<11}{value}" for what, value in found.items()))
 
 
-@app.command("remove")
-def remove(name: Name, as_json: Json = False) -> None:
+@command(app, "remove")
+def remove(name: Name) -> Result:
     """Remove a context. Its certificate and token files are not deleted."""
     with _file().change() as contexts:
         contexts.remove(name)
-    if as_json:
-        print_json({"removed": name})
+    return Result({"removed": name})
 
 
-def _say_what_goes_before() -> None:
-
-    if around := [each for each in ("HOLDFAST_CONTEXT", "HOLDFAST_ENDPOINTS") if os.environ.get(each)]:
-        note(f"{around[0]} is set in this shell, and overrides the default context")
+def _override_notes() -> list[str]:
+    """Return a note about the first variable that overrides the default context, if one is set."""
+    variables = [each for each in ("HOLDFAST_CONTEXT", "HOLDFAST_ENDPOINTS") if os.environ.get(each)]
+    return [f"{each} is set in this shell, and overrides the default context" for each in variables[:1]]
 
 
 def _file() -> ContextFile:

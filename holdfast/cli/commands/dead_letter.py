@@ -1,4 +1,4 @@
-"""``holdfast dead-letter``: what groups gave up, listed, published again, or let go of."""
+"""Defines ``holdfast dead-letter``, which lists, redrives and discards dead letters."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, record_place
+from holdfast.cli.framework.options import Limit, Yes, record_place
 from holdfast.cli.framework.times import parse_moment
-from holdfast.cli.output.printing import note, print_json
+from holdfast.cli.output.results import Result
+from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
     from holdfast import DeadLetterFilter
@@ -66,14 +68,11 @@ Offsets = Annotated[
     ),
 ]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would happen, and change nothing.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
-Limit = Annotated[
-    int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="The maximum number of records.")
-]
 
 
-@app.command("list")
+@command(app, "list", timeout=None)
 def list_letters(
+    session: Session,
     topic: Topic,
     group: Group = None,
     origin: Origin = None,
@@ -85,22 +84,17 @@ def list_letters(
     offsets: Offsets = None,
     limit: Limit = None,
     values: Annotated[bool, typer.Option("--values", help="Also show keys and values.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """List dead letters with their origin, attempts and last error."""
-    topic, partition, offsets = _split_place(topic, partition, offsets)
-    chosen = _filter(group, origin, error, key, since, until, partition, offsets)
+    topic, chosen = _select(topic, group, origin, error, key, since, until, partition, offsets)
     from holdfast.cli.actions.dead_letters import print_letters
-    from holdfast.cli.framework.session import with_client
 
-    with_client(
-        endpoints, lambda bus: print_letters(bus, topic, chosen, limit, values=values, as_json=as_json)
-    )
+    session.call(lambda bus: print_letters(bus, topic, chosen, limit, values=values))
 
 
-@app.command("redrive")
+@command(app, "redrive", timeout=None)
 def redrive(
+    session: Session,
     topic: Topic,
     group: Group = None,
     origin: Origin = None,
@@ -133,18 +127,15 @@ def redrive(
     ] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Publish dead letters to their original topics again.
 
     Redriven records are removed from the list of dead letters.
     """
-    topic, partition, offsets = _split_place(topic, partition, offsets)
-    chosen = _filter(group, origin, error, key, since, until, partition, offsets)
+    topic, chosen = _select(topic, group, origin, error, key, since, until, partition, offsets)
     from holdfast import DeadLetterFilter
 
-    if chosen == DeadLetterFilter():  # seldom meant
+    if chosen == DeadLetterFilter():  # Users seldom mean to redrive everything.
         confirm(
             yes or dry_run,
             f"this redrives all dead letters of {topic} (options such as --group and --error select some)",
@@ -152,28 +143,17 @@ def redrive(
             "nothing was done",
         )
     from holdfast.cli.actions.dead_letters import run_redrive
-    from holdfast.cli.framework.session import with_client
 
-    done = with_client(
-        endpoints,
+    return session.call(
         lambda bus: run_redrive(
-            bus,
-            topic,
-            chosen,
-            to=to,
-            rate=rate,
-            limit=limit,
-            force=force,
-            dry_run=dry_run,
-            as_json=as_json,
-        ),
+            bus, topic, chosen, to=to, rate=rate, limit=limit, force=force, dry_run=dry_run
+        )
     )
-    if not done:
-        raise typer.Exit(1)
 
 
-@app.command("discard")
+@command(app, "discard", timeout=None)
 def discard(
+    session: Session,
     topic: Topic,
     group: Group = None,
     origin: Origin = None,
@@ -186,54 +166,28 @@ def discard(
     limit: Limit = None,
     dry_run: DryRun = False,
     yes: Yes = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Remove dead letters from the list permanently.
 
     Their records stay in the dead-letter topic until retention removes them.
     """
-    topic, partition, offsets = _split_place(topic, partition, offsets)
-    chosen = _filter(group, origin, error, key, since, until, partition, offsets)
+    topic, chosen = _select(topic, group, origin, error, key, since, until, partition, offsets)
     from holdfast.cli.actions.dead_letters import count_letters, run_discard
-    from holdfast.cli.framework.session import with_client
 
     if not yes and not dry_run:
         count = 1
-        if sys.stdin.isatty():  # else there is nobody to tell
-            count = with_client(endpoints, lambda bus: count_letters(bus, topic, chosen, limit))
-            limit = count  # what comes meanwhile was not asked about
-        if count:
-            confirm(
-                yes=False,
-                what=f"this discards dead letters of {topic} permanently",
-                question=f"Discard {count:,} dead letter{'s'[: count > 1]} of {topic} permanently?",
-                otherwise="nothing was discarded",
-            )
-        else:
-            note(f"{topic} has no such dead letters")
-            if as_json:
-                print_json({"matched": 0, "discarded": 0})
-            return
-    with_client(
-        endpoints,
-        lambda bus: run_discard(bus, topic, chosen, limit=limit, dry_run=dry_run, as_json=as_json),
-    )
+        if sys.stdin.isatty():  # Without a terminal, the confirmation fails before it shows the count.
+            count = session.call(lambda bus: count_letters(bus, topic, chosen, limit))
+            limit = count  # The user does not confirm dead letters that arrive later.
+        if not count:
+            return Result({"matched": 0, "discarded": 0}, notes=[f"{topic} has no such dead letters"])
+        question = f"Discard {counted(count, 'dead letter')} of {topic} permanently?"
+        confirm(yes, f"this discards dead letters of {topic} permanently", question, "nothing was discarded")
+    return session.call(lambda bus: run_discard(bus, topic, chosen, limit=limit, dry_run=dry_run))
 
 
-def _split_place(
-    topic: str, partition: int | None, offsets: list[int] | None
-) -> tuple[str, int | None, list[int] | None]:
-    """Return the topic, the partition and the offsets, also if the topic is given as a place."""
-    if "@" not in topic:
-        return topic, partition, offsets
-    if partition is not None or offsets:
-        raise typer.BadParameter("a place cannot be combined with --partition or --offset.")
-    name, partition, offset = record_place(topic, "TOPIC")
-    return name, partition, [offset]
-
-
-def _filter(
+def _select(
+    topic: str,
     group: str | None,
     origin: str | None,
     error: str | None,
@@ -242,7 +196,13 @@ def _filter(
     until: str | None,
     partition: int | None,
     offsets: list[int] | None,
-) -> DeadLetterFilter:
+) -> tuple[str, DeadLetterFilter]:
+    """Return the topic and the filter that the arguments name. ``topic`` may be one dead letter's place."""
+    if "@" in topic:
+        if partition is not None or offsets:
+            raise typer.BadParameter("a place cannot be combined with --partition or --offset.")
+        topic, partition, offset = record_place(topic, "TOPIC")
+        offsets = [offset]
     for given, option in (
         *((group, "--group"), (origin, "--origin"), (error, "--error")),
         *((key, "--key"), (since, "--since"), (until, "--until")),
@@ -252,7 +212,7 @@ def _filter(
         raise typer.BadParameter("an offset needs a partition: add --partition.", param_hint="'--offset'")
     from holdfast import DeadLetterFilter
 
-    return DeadLetterFilter(
+    return topic, DeadLetterFilter(
         group=group or "",
         origin_topic=origin or "",
         error=error or "",

@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 import os
-from dataclasses import asdict
-from typing import Annotated
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.options import Yes
 from holdfast.cli.framework.times import parse_seconds
-from holdfast.cli.output.printing import note, print_json, say
+from holdfast.cli.output.results import Note, Result, Text
 from holdfast.text.plain_text import readable
+from holdfast.text.sizes import counted
 
-#: The keys that the question names.
+if TYPE_CHECKING:
+    from holdfast import EraseResult
+
+#: The confirmation names at most this many keys.
 _SHOWN = 5
 
 
+@command(timeout=None)
 def erase(
+    session: Session,
     keys: Annotated[list[str], typer.Argument(metavar="KEY…", help="The keys whose records are erased.")],
     topics: Annotated[
         list[str] | None,
@@ -32,11 +39,11 @@ def erase(
             help="Erase from the topics that match this pattern, with * and ?. May be repeated.",
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Yes = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would be erased, and change nothing.")
     ] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    *,
     timeout: Annotated[
         float | None,
         typer.Option(
@@ -46,13 +53,11 @@ def erase(
             help="Stop waiting after this long. The brokers continue the erase.",
         ),
     ] = None,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Make all records with the given keys unreadable on all brokers.
 
     Run `holdfast vacuum` afterwards to remove their bytes from the disks.
     """
-    from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.progress import ProgressBar
 
     names, raw = [*(topics or ()), *(patterns or ())], [os.fsencode(key) for key in keys]
@@ -62,33 +67,29 @@ def erase(
     question = f"Erase all records of {shown} from {', '.join(names)}?"
     confirm(yes or dry_run, "an erase cannot be undone", question, "nothing was erased")
     with ProgressBar("erase") as bar:
-        done = with_client(
-            endpoints,
-            lambda bus: bus.erase(names, raw, dry_run=dry_run, on_progress=bar.update, timeout=timeout),
+        done = session.call(
+            lambda bus: bus.erase(names, raw, dry_run=dry_run, on_progress=bar.update, timeout=timeout)
         )
-    if as_json:
-        print_json(asdict(done))
-        return
+    return Result(done, _describe(done, len(raw), dry_run))
+
+
+def _describe(done: EraseResult, keys: int, dry_run: bool) -> Iterator[Text]:
     covered = ", ".join(done.topics)
     if done.records or done.delayed:
-        counts = _records(done.records, "record"), _records(done.delayed, "delayed record")
-        say(f"{'would erase' if dry_run else 'erased'} {' and '.join(counts)} from {covered}")
+        counts = counted(done.records, "record"), counted(done.delayed, "delayed record")
+        yield (f"{'would erase' if dry_run else 'erased'} {' and '.join(counts)} from {covered}")
     else:
-        say(f"no record in {covered} has {'this key' if len(raw) == 1 else 'one of these keys'}")
+        yield (f"no record in {covered} has {'this key' if keys == 1 else 'one of these keys'}")
     if done.other_topics:
-        note(f"copies may be in {', '.join(done.other_topics)}; add them with --topic")
+        yield Note(f"copies may be in {', '.join(done.other_topics)}; add them with --topic")
     if done.hidden_topics:
-        hidden = _records(done.hidden_topics, "topic")
-        note(
+        hidden = counted(done.hidden_topics, "topic")
+        yield Note(
             f"copies may be in {hidden} for which you have no grant; ask an administrator to repeat the erase"
         )
     for broker in done.unconfirmed_brokers:
-        note(f"{broker} has not confirmed the erase; it applies the erase when it catches up")
+        yield Note(f"{broker} has not confirmed the erase; it applies the erase when it catches up")
     for warning in done.warnings:
-        note(f"warning: {warning}")
+        yield Note(f"warning: {warning}")
     if not dry_run:
-        note("the bytes stay in the brokers' files until `holdfast vacuum`, and in existing backups")
-
-
-def _records(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"
+        yield Note("the bytes stay in the brokers' files until `holdfast vacuum`, and in existing backups")

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from holdfast.cli.framework.options import Json
-from holdfast.cli.output.printing import note, print_json, say, to_json
+from holdfast.cli.framework.command import command
+from holdfast.cli.output.printing import attributes, note, to_json
+from holdfast.cli.output.results import Note, Result, Text
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import HoldfastError
 from holdfast.text.sizes import counted
@@ -24,12 +25,12 @@ if TYPE_CHECKING:
     from holdfast.v1 import records_pb2
 
 
+@command()
 def export_lost(
     data_dir: Annotated[
         Path, typer.Argument(metavar="DIR", help="The data directory of the broker, which is stopped.")
     ],
     folder: Annotated[Path, typer.Option("--to", metavar="FOLDER", help="A new or empty folder.")],
-    as_json: Json = False,
 ) -> None:
     """Export the records that a promotion, or a start from old snapshots, has lost.
 
@@ -51,20 +52,17 @@ def export_lost(
         lost = LostRecords(store.writer(), node_id, downloads.rows)
         for topic in list(topics.scan_by_name(store.writer())):
             appended = (_row(topic, record) for record in lost.appended(topic))
-            for place, rows in ((folder, appended), (folder / "delayed", _delayed_rows(lost, topic))):
-                path = place / f"{topic.name}.ndjson"
+            for parent, rows in ((folder, appended), (folder / "delayed", _delayed_rows(lost, topic))):
+                path = parent / f"{topic.name}.ndjson"
                 if count := _write(path, rows):
                     files[str(path)] = count
                     if topic.compact_after_ms:
                         compacted.add(topic.name)
         erased = lost.erased_topics()
         unreadable = [f"{lost.describe(chunk)}: {cause}" for chunk, cause in downloads.unreadable.items()]
-    if as_json:
-        indexes = {"shared_index": lost.shared_index, "last_index": lost.last_index}
-        warnings = {"erased_topics": erased, "compacted_topics": sorted(compacted), "unreadable": unreadable}
-        print_json({"files": files, **warnings, **indexes})
-    else:
-        _print_summary(lost, node_id, files, compacted, erased)
+    warnings = {"erased_topics": erased, "compacted_topics": sorted(compacted), "unreadable": unreadable}
+    facts = {"files": files, **warnings, **attributes(lost, "shared_index last_index")}
+    Result(facts, _describe(lost, node_id, files, compacted, erased)).print()
     for problem in unreadable:
         note(f"not exported: {problem}")
     if unreadable:
@@ -72,28 +70,32 @@ def export_lost(
         raise typer.Exit(1)
 
 
-def _print_summary(
+def _describe(
     lost: LostRecords, node_id: str, files: dict[str, int], compacted: set[str], erased: list[str]
-) -> None:
+) -> Iterator[Text]:
     from holdfast.cluster.names import AUDIT_TOPIC
 
     for name, count in files.items():
-        say(f"{name}: {counted(count, 'record')}")
-    say(f"exported {counted(sum(files.values()), 'record')} that {lost.other_id} never got")
-    note(f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}")
+        yield (f"{name}: {counted(count, 'record')}")
+    yield (f"exported {counted(sum(files.values()), 'record')} that {lost.other_id} never got")
+    yield Note(
+        f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}"
+    )
     if files:
-        note("publishers may have retried the newest records in the cluster; check before you import")
-        note("to import a file, run: holdfast import TOPIC --file FILE")
+        yield Note("publishers may have retried the newest records in the cluster; check before you import")
+        yield Note("to import a file, run: holdfast import TOPIC --file FILE")
     if any(Path(name).stem == AUDIT_TOPIC for name in files):
-        note(f"{AUDIT_TOPIC} cannot be imported; it lists the commands that you may have to repeat")
+        yield Note(f"{AUDIT_TOPIC} cannot be imported; it lists the commands that you may have to repeat")
     if any(Path(name).parent.name == "delayed" for name in files):
-        note("the folder delayed cannot be imported; use `holdfast publish --at TIME --name NAME`")
+        yield Note("the folder delayed cannot be imported; use `holdfast publish --at TIME --name NAME`")
         if lost.parent is None:
-            note(f"that folder has all waiting records, and {lost.other_id} may have the older ones too")
+            yield Note(
+                f"that folder has all waiting records, and {lost.other_id} may have the older ones too"
+            )
     for name in sorted(compacted):
-        note(f"warning: {name} is compacted, so an import replaces newer values of the same keys")
+        yield Note(f"warning: {name} is compacted, so an import replaces newer values of the same keys")
     if erased:
-        note(
+        yield Note(
             f"warning: {lost.other_id} missed erases in {', '.join(erased)}, so erased records may be "
             "readable again; repeat those erases after the import"
         )

@@ -7,17 +7,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from holdfast.cli.commands import group_lag, group_records, group_replay, group_resolve
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import Group, Yes
 from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.framework.times import parsing
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.results import Result, Table, wants_json
 from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnavailableError
 from holdfast.settings.group_rules import split_backoff, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 
 if TYPE_CHECKING:
-    from holdfast import GroupDiagnosis, GroupInfo
+    from holdfast import Client, GroupDiagnosis, GroupInfo
 
 app = typer.Typer(
     help="Manage consumer groups, their positions and their retries.",
@@ -26,7 +28,6 @@ app = typer.Typer(
 app.add_typer(group_replay.app, name="replay")
 
 
-Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
 Backoff = Annotated[
     str | None,
     typer.Option(
@@ -35,76 +36,57 @@ Backoff = Annotated[
         help="Set --first-backoff and --max-backoff: a range such as 1s..60s, or a fixed delay such as 5s.",
     ),
 ]
-_TIMEOUT = 10.0
 
 
-@app.command("list")
+@command(app, "list")
 def list_groups(
-    lag: Annotated[bool, typer.Option("--lag", help="Also show each group's lag.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+    session: Session, lag: Annotated[bool, typer.Option("--lag", help="Also show each group's lag.")] = False
+) -> Result:
     """List the groups."""
-    from holdfast.cli.commands.group_lag import totals
-    from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import as_dict, list_row
 
-    async def ask(bus: Any) -> tuple[list[GroupInfo], dict[str, tuple[int, str]]]:
-        return await bus.groups(timeout=timeout), totals(await bus.lag(timeout=timeout)) if lag else {}
+    async def ask(bus: Client) -> tuple[list[GroupInfo], dict[str, tuple[int, str]]]:
+        groups = await bus.groups(timeout=session.timeout)
+        return groups, group_lag.totals(await bus.lag(timeout=session.timeout)) if lag else {}
 
-    groups, behind = with_client(endpoints, ask)
+    groups, behind = session.call(ask)
     none = (0, "-")
-    if as_json:
-        more = {group.name: {"lag": behind.get(group.name, none)[0]} if lag else {} for group in groups}
-        print_json({"groups": [as_dict(group) | more[group.name] for group in groups]})
-    elif groups:
-        columns = ["GROUP", "READS", "SEMANTICS", "ORDERING", "ATTEMPTS", "DEAD LETTERS"]
-        rows = [[*list_row(group), *(behind.get(group.name, none) if lag else ())] for group in groups]
-        print_table([*columns, *(("LAG", "BEHIND") if lag else ())], rows)
-    else:
-        note("no groups yet; create one: holdfast group create NAME --topic TOPIC")
+    more = {group.name: {"lag": behind.get(group.name, none)[0]} if lag else {} for group in groups}
+    columns = ["GROUP", "READS", "SEMANTICS", "ORDERING", "ATTEMPTS", "DEAD LETTERS"]
+    rows = [[*list_row(group), *(behind.get(group.name, none) if lag else ())] for group in groups]
+    empty = "no groups yet; create one: holdfast group create NAME --topic TOPIC"
+    table = Table([*columns, *(("LAG", "BEHIND") if lag else ())], rows, empty)
+    return Result({"groups": [as_dict(group) | more[group.name] for group in groups]}, table)
 
 
-@app.command("describe")
-def describe(
-    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "describe")
+def describe(session: Session, name: Group) -> Result:
     """Show a group's definition, members and partitions.
 
     The output also says whether more workers would help.
     """
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.groups import show
+    from holdfast.cli.output.groups import group_result
     from holdfast.operations.disks import of_slow_leader
 
-    async def ask(bus: Any) -> tuple[GroupInfo, GroupDiagnosis | None]:
-        group = await bus.group(name, timeout=timeout)
+    async def ask(bus: Client) -> tuple[GroupInfo, GroupDiagnosis | None]:
+        group = await bus.group(name, timeout=session.timeout)
         try:
             for slow in of_slow_leader(await bus.cluster_health()):
-                (note if as_json else say)(f"{slow.title}. {slow.advice} Run: {slow.command}")
+                (note if wants_json() else say)(f"{slow.title}. {slow.advice} Run: {slow.command}")
         except (PermissionDeniedError, UnavailableError) as error:
             note(f"the leader's disk was not checked: {error.message}")
         try:
-            return group, await bus.diagnose_group(name, timeout=timeout)
+            return group, await bus.diagnose_group(name, timeout=session.timeout)
         except (FailedPreconditionError, PermissionDeniedError):
-            # Brokers of an earlier release, or a caller who may not consume: the rest can be shown.
+            # Earlier releases have no diagnosis, and it needs a grant to consume. The rest is still shown.
             return group, None
 
-    group, diagnosis = with_client(endpoints, ask)
-    show(group, as_json, diagnosis)
+    return group_result(*session.call(ask))
 
 
-@app.command("create")
+@command(app, "create")
 @setting_options(GROUP_SETTINGS, creates=True)
-def create(
-    name: Name,
-    backoff: Backoff = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-    **given: Any,
-) -> None:
+def create(session: Session, name: Group, backoff: Backoff = None, **given: Any) -> Result:
     """Create a group.
 
     The command also succeeds if the group exists with the same definition.
@@ -113,23 +95,15 @@ def create(
         raise typer.BadParameter("a group needs a topic: give --topic or --pattern.")
     settings = _parse(given, backoff)
     from holdfast import GroupDefinition
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.groups import show
+    from holdfast.cli.output.groups import group_result
 
     definition = with_changes(GroupDefinition(), settings)
-    show(with_client(endpoints, lambda bus: bus.create_group(name, definition, timeout=timeout)), as_json)
+    return group_result(session.call(lambda bus: bus.create_group(name, definition, timeout=session.timeout)))
 
 
-@app.command("update")
+@command(app, "update")
 @setting_options(GROUP_SETTINGS, creates=False)
-def update(
-    name: Name,
-    backoff: Backoff = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-    **given: Any,
-) -> None:
+def update(session: Session, name: Group, backoff: Backoff = None, **given: Any) -> Result:
     """Change a group's definition.
 
     The change applies immediately, also to connected members. Options that you omit keep their values.
@@ -139,41 +113,24 @@ def update(
         raise typer.BadParameter(
             "nothing to change: give --topic, --attempts, --backoff, --dead-letter or another option."
         )
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.groups import show
+    from holdfast.cli.output.groups import group_result
     from holdfast.common.redefining import retry_if_redefined
 
-    async def update(bus: Any) -> Any:
-        return await retry_if_redefined(lambda: _update(bus, name, changes, timeout))
+    return group_result(
+        session.call(lambda bus: retry_if_redefined(lambda: _update(bus, name, changes, session.timeout)))
+    )
 
-    show(with_client(endpoints, update), as_json)
 
-
-@app.command("delete")
-def delete(
-    name: Name,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "delete")
+def delete(session: Session, name: Group, yes: Yes = False) -> Result:
     """Delete a group with its positions and pending retries.
 
     The group must have no members.
     """
-    confirm(
-        yes,
-        f"this deletes group {name} with its positions",
-        f"Delete group {name} with its positions?",
-        "nothing was deleted",
-    )
-    from holdfast.cli.framework.session import with_client
-
-    with_client(endpoints, lambda bus: bus.delete_group(name, timeout=timeout))
-    if as_json:
-        print_json({"deleted": name})
-    else:
-        say(f"deleted {name}")
+    what = f"group {name} with its positions"
+    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
+    session.call(lambda bus: bus.delete_group(name, timeout=session.timeout))
+    return Result({"deleted": name}, f"deleted {name}")
 
 
 app.command("seek")(group_records.seek)
@@ -185,8 +142,8 @@ app.command("restore")(group_records.restore)
 app.command("lag")(group_lag.lag)
 
 
-async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) -> Any:
-    # A definition is replaced as a whole; what is not named is sent as it stands.
+async def _update(bus: Client, name: str, changes: dict[str, Any], timeout: float) -> GroupInfo:
+    # A definition is replaced as a whole, so the unchanged settings are sent too.
     group = await bus.group(name, timeout=timeout)
     if group.definition is None:
         raise FailedPreconditionError(

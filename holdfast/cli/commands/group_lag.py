@@ -2,75 +2,68 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.times import parse_duration
-from holdfast.cli.output.printing import note, print_json, print_table
+from holdfast.cli.output.results import Result, Table, wants_json
 
 if TYPE_CHECKING:
     import holdfast
 
-_TIMEOUT = 10.0
 _CLEAR = "\x1b[2J\x1b[H"
 
 
+@command()
 def lag(
+    session: Session,
     name: Annotated[str | None, typer.Argument(metavar="[GROUP]", help="Show only this group.")] = None,
     watch: Annotated[bool, typer.Option("--watch", "-w", help="Refresh the output until Ctrl-C.")] = False,
     every: Annotated[
         str, typer.Option("--every", metavar="DURATION", help="The refresh interval for --watch.")
     ] = "2s",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
 ) -> None:
     """Show the lag of each partition, in records and in time."""
+    import asyncio
+
     pause = parse_duration(every, "--every", minimum="100ms").total_seconds()
-    from holdfast.cli.framework.session import with_client
 
     async def show(bus: holdfast.Client) -> None:
         while True:
-            lags = await bus.lag(name, timeout=timeout)
-            if watch and not as_json and sys.stdout.isatty():
+            lags = await bus.lag(name, timeout=session.timeout)
+            if watch and not wants_json() and sys.stdout.isatty():
                 print(_CLEAR, end="")
-            _print(lags, as_json, name)
+            _result(lags, name).print()
             sys.stdout.flush()
             if not watch:
                 return
             await asyncio.sleep(pause)
 
-    with_client(endpoints, show)
+    session.call(show)
 
 
-def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -> None:
-
-    if as_json:
-        print_json({"lags": lags})
-    elif lags:
-        print_table(
-            ["GROUP", "TOPIC", "PARTITION", "LAG", "BEHIND", "RETRYING", "PARKED"],
-            [
-                [
-                    lag.group,
-                    lag.topic,
-                    lag.partition,
-                    lag.records,
-                    _behind(lag.records, lag.seconds),
-                    lag.retrying,
-                    lag.parked,
-                ]
-                for lag in lags
-            ],
-        )
-    elif name is not None:
-        note(f"{name} has not started to read any partition yet")
+def _result(lags: list[holdfast.PartitionLag], name: str | None) -> Result:
+    columns = ["GROUP", "TOPIC", "PARTITION", "LAG", "BEHIND", "RETRYING", "PARKED"]
+    rows = [
+        [
+            it.group,
+            it.topic,
+            it.partition,
+            it.records,
+            _behind(it.records, it.seconds),
+            it.retrying,
+            it.parked,
+        ]
+        for it in lags
+    ]
+    if name is None:
+        empty = "no group has started to read a topic yet"
     else:
-        note("no group has started to read a topic yet")
+        empty = f"{name} has not started to read any partition yet"
+    return Result({"lags": lags}, Table(columns, rows, empty))
 
 
 def totals(lags: list[holdfast.PartitionLag]) -> dict[str, tuple[int, str]]:

@@ -1,4 +1,4 @@
-"""``holdfast group seek``, ``retries`` and ``restore``: where a group goes on, and what it has put off."""
+"""Defines ``holdfast group seek``, and ``retries`` and ``restore`` for the records that have failed."""
 
 from __future__ import annotations
 
@@ -6,17 +6,23 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
+from holdfast.cli.framework.options import (
+    Group,
+    GroupTopics,
+    Limit,
+    Yes,
+    record_place,
+)
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import note, print_json, say
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Note, Result, wants_json
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
     import holdfast
 
-Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Replay = Annotated[
     str | None,
     typer.Option(
@@ -25,27 +31,20 @@ Replay = Annotated[
 ]
 #: The key and the tenant cost a read for each record, so only this many records show them.
 _LABELLED = 100
-_TIMEOUT = 10.0
 _NAME_RECORDS = "name records by --topic, --partition and --offset, by their places, or all by --all."
 
 
+@command()
 def seek(
-    name: Name,
+    session: Session,
+    name: Group,
     to: Annotated[
         str,
         typer.Option(
             "--to", metavar="POSITION", help="The new position: earliest, latest, a cut, an offset or a time."
         ),
     ],
-    topics: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--topic",
-            "-t",
-            metavar="TOPIC",
-            help="Use only this topic. May be repeated. Default: all topics of the group.",
-        ),
-    ] = None,
+    topics: GroupTopics = None,
     partitions: Annotated[
         list[int] | None,
         typer.Option("--partition", min=0, metavar="N", help="Use only this partition. May be repeated."),
@@ -54,10 +53,7 @@ def seek(
         bool, typer.Option("--dry-run", help="Only show how many records would come again or be skipped.")
     ] = False,
     yes: Yes = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Move a group to another position.
 
     The group receives the records after that position again, even if it has settled them.
@@ -72,58 +68,46 @@ def seek(
         note("warning: the group moves in every --topic; release 0.3 used only the last one")
     where = ", ".join(named) or "all its topics"
     where = f"in partition {', '.join(map(str, partitions))} of {where}" if partitions else f"in {where}"
-    confirm(
-        yes or dry_run,
-        f"this moves group {name} to {to} {where}",
-        f"Move group {name} to {to} {where}?",
-        "nothing was moved",
-    )
-    from holdfast.cli.actions.seeking import print_preview, seek_topics
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.groups import show
+    move = f"group {name} to {to} {where}"
+    confirm(yes or dry_run, f"this moves {move}", f"Move {move}?", "nothing was moved")
+    from holdfast.cli.actions.seeking import preview_topics, seek_topics
+    from holdfast.cli.output.groups import group_result
 
     if dry_run:
-        with_client(
-            endpoints,
-            lambda bus: print_preview(bus, name, named, at, partitions or (), timeout, as_json=as_json),
+        return session.call(
+            lambda bus: preview_topics(bus, name, named, at, partitions or (), session.timeout)
         )
-        return
-    show(
-        with_client(endpoints, lambda bus: seek_topics(bus, name, named, at, partitions or (), timeout)),
-        as_json,
+    return group_result(
+        session.call(lambda bus: seek_topics(bus, name, named, at, partitions or (), session.timeout))
     )
 
 
+@command()
 def retries(
-    name: Name,
+    session: Session,
+    name: Group,
     parked: Annotated[bool, typer.Option("--parked", help="Show only parked records.")] = False,
-    limit: Annotated[
-        int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="The maximum number of records.")
-    ] = None,
+    limit: Limit = None,
     replay: Replay = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """List a group's retrying and parked records with their errors."""
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.groups import print_retries
+    from holdfast.cli.output.groups import describe_retries, retry_dict
     from holdfast.operations.records import Labeller, Labels
 
     async def look(bus: holdfast.Client) -> tuple[list[holdfast.RetryingRecord], list[Labels]]:
-        found = await bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=timeout)
+        found = await bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=session.timeout)
         labeller = Labeller(bus)
-        return found, [await labeller.read(name, each) for each in found[: 0 if as_json else _LABELLED]]
+        return found, [await labeller.read(name, each) for each in found[: 0 if wants_json() else _LABELLED]]
 
-    records, labels = with_client(endpoints, look)
-    if records or as_json:
-        print_retries(records, as_json, labels)
-    else:
-        note(f"no records of {name} {'are parked' if parked else 'wait'}")
+    records, labels = session.call(look)
+    empty = Note(f"no records of {name} {'are parked' if parked else 'wait'}")
+    return Result(list(map(retry_dict, records)), describe_retries(records, labels) if records else empty)
 
 
+@command()
 def restore(
-    name: Name,
+    session: Session,
+    name: Group,
     records: Annotated[
         list[str] | None,
         typer.Argument(metavar="[PLACE]…", help="The parked records, such as 'orders[0]@17'."),
@@ -144,9 +128,6 @@ def restore(
     ] = False,
     replay: Replay = None,
     yes: Yes = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
 ) -> None:
     """Deliver parked records again, or discard them."""
     check_given(topic, "--topic", "all parked records")
@@ -160,17 +141,14 @@ def restore(
     if discard:
         what = f"all parked records of group {name}" if everything else f"records of group {name}"
         confirm(yes, f"this settles {what} unhandled", f"Settle {what} unhandled?", "nothing was settled")
-    from holdfast.cli.framework.session import with_client
 
-    count = with_client(
-        endpoints,
-        lambda bus: bus.restore_parked(name, places or None, discard=discard, replay=replay, timeout=timeout),
+    count = session.call(
+        lambda bus: bus.restore_parked(
+            name, places or None, discard=discard, replay=replay, timeout=session.timeout
+        )
     )
     done = "discarded" if discard else "restored"
-    if as_json:
-        print_json({done: count})
-    else:
-        say(f"{done} {counted(count, 'record')}")
+    Result({done: count}, f"{done} {counted(count, 'record')}").print()
     if count < len(set(places)):
         note(
             f"left unchanged, because not parked: {counted(len(set(places)) - count, 'record')}; for a "

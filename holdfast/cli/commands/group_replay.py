@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import math
-from enum import StrEnum
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import GroupTopics, Yes
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import print_json, say
+from holdfast.cli.output.results import Result
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -19,13 +19,6 @@ if TYPE_CHECKING:
     import holdfast
 
 app = typer.Typer(no_args_is_help=True, help="Deliver old records to a running group again.")
-
-
-class TimeBasis(StrEnum):
-    """Names what a time is compared with."""
-
-    RECORD = "record"
-    APPEND = "append"
 
 
 Name = Annotated[str, typer.Argument(metavar="REPLAY", help="The name of the replay.")]
@@ -38,11 +31,11 @@ Rate = Annotated[
     ),
 ]
 Follow = Annotated[bool, typer.Option("--follow", "-f", help="Show the progress until the replay is done.")]
-_TIMEOUT = 10.0
 
 
-@app.command("start")
+@command(app, "start")
 def start(
+    session: Session,
     name: Name,
     group: Annotated[
         str,
@@ -62,15 +55,7 @@ def start(
             help="Stop before this position. Default: after the records that the group has handled.",
         ),
     ] = None,
-    topics: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--topic",
-            "-t",
-            metavar="TOPIC",
-            help="Use only this topic. May be repeated. Default: all topics of the group.",
-        ),
-    ] = None,
+    topics: GroupTopics = None,
     where: Annotated[
         str | None,
         typer.Option(
@@ -81,29 +66,24 @@ def start(
     ] = None,
     rate: Rate = None,
     time_basis: Annotated[
-        TimeBasis,
+        Literal["record", "append"],
         typer.Option(
             "--time-basis",
             case_sensitive=False,
             help="Whether --from and --to refer to event times (record) or append times (append).",
         ),
-    ] = TimeBasis.RECORD,
+    ] = "record",
     follow: Follow = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Start a named replay.
 
     Only handlers with on_replay= receive its records. Live records have priority.
     """
-    from holdfast.cli.actions.reading import to_place
-
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")
     check_given(where, "--where", "all records")
-    first = to_place(parse_position(begin, "--from"))
-    last = None if end is None else to_place(parse_position(end, "--to"))
+    first = parse_position(begin, "--from").for_client()
+    last = None if end is None else parse_position(end, "--to").for_client()
     limit = _parse_rate(rate)
 
     def work(bus: holdfast.Client) -> Awaitable[holdfast.ReplayInfo]:
@@ -115,115 +95,76 @@ def start(
             topics=topics or None,
             where=where,
             rate=limit,
-            time_basis="append" if time_basis is TimeBasis.APPEND else "record",
-            timeout=timeout,
+            time_basis=time_basis,
+            timeout=session.timeout,
         )
 
-    _show(work, endpoints, timeout, follow=follow, as_json=as_json)
+    return _run(session, work, follow=follow)
 
 
-@app.command("describe")
-def describe(
-    name: Name,
-    follow: Follow = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "describe")
+def describe(session: Session, name: Name, follow: Follow = False) -> Result:
     """Show a replay's progress, its expected end, and why it waits."""
-    _show(
-        lambda bus: bus.replay_info(name, timeout=timeout), endpoints, timeout, follow=follow, as_json=as_json
-    )
+    return _run(session, lambda bus: bus.replay_info(name, timeout=session.timeout), follow=follow)
 
 
-@app.command("list")
+@command(app, "list")
 def list_replays(
+    session: Session,
     group: Annotated[
         str | None,
         typer.Option("--group", "-g", metavar="GROUP", help="Show only the replays of this group."),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """List the replays, including finished ones."""
     from holdfast.cli.actions.unknown_group import note_unknown_group
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.replays import print_replays
+    from holdfast.cli.output.replays import replays_result
 
     async def read(bus: holdfast.Client) -> list[holdfast.ReplayInfo]:
         await note_unknown_group(bus, group)
-        return await bus.replays(group, timeout=timeout)
+        return await bus.replays(group, timeout=session.timeout)
 
-    print_replays(with_client(endpoints, read), as_json)
+    return replays_result(session.call(read))
 
 
-@app.command("pause")
-def pause(
-    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "pause")
+def pause(session: Session, name: Name) -> Result:
     """Pause a replay. Handler calls that are in progress finish."""
-    _show(
-        lambda bus: bus.pause_replay(name, timeout=timeout), endpoints, timeout, follow=False, as_json=as_json
+    return _run(session, lambda bus: bus.pause_replay(name, timeout=session.timeout), follow=False)
+
+
+@command(app, "resume")
+def resume(session: Session, name: Name, rate: Rate = None, follow: Follow = False) -> Result:
+    """Resume a paused replay, or change the rate of a running one."""
+    limit = _parse_rate(rate)
+    return _run(
+        session, lambda bus: bus.resume_replay(name, rate=limit, timeout=session.timeout), follow=follow
     )
 
 
-@app.command("resume")
-def resume(
-    name: Name,
-    rate: Rate = None,
-    follow: Follow = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
-    """Resume a paused replay, or change the rate of a running one."""
-    limit = _parse_rate(rate)
-
-    def work(bus: holdfast.Client) -> Awaitable[holdfast.ReplayInfo]:
-        return bus.resume_replay(name, rate=limit, timeout=timeout)
-
-    _show(work, endpoints, timeout, follow=follow, as_json=as_json)
-
-
-@app.command("cancel")
-def cancel(
-    name: Name,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "cancel")
+def cancel(session: Session, name: Name, yes: Yes = False) -> Result:
     """Stop a replay and delete it with its progress.
 
     This command also deletes a finished replay.
     """
     confirm(yes, f"this ends replay {name} permanently", f"Cancel replay {name}?", "nothing was cancelled")
-    from holdfast.cli.framework.session import with_client
 
-    with_client(endpoints, lambda bus: bus.cancel_replay(name, timeout=timeout))
-    if as_json:
-        print_json({"cancelled": name})
-    else:
-        say(f"cancelled replay {name}")
+    session.call(lambda bus: bus.cancel_replay(name, timeout=session.timeout))
+    return Result({"cancelled": name}, f"cancelled replay {name}")
 
 
-def _show(
-    call: Callable[[holdfast.Client], Awaitable[holdfast.ReplayInfo]],
-    endpoints: str,
-    timeout: float,
-    *,
-    follow: bool,
-    as_json: bool,
-) -> None:
-    from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.replays import follow_replay, print_replay
+def _run(
+    session: Session, call: Callable[[holdfast.Client], Awaitable[holdfast.ReplayInfo]], *, follow: bool
+) -> Result:
+    """Make a call that returns a replay. With ``follow``, wait until the replay is done."""
+    from holdfast.cli.output.replays import follow_replay, replay_result
 
     async def work(bus: holdfast.Client) -> holdfast.ReplayInfo:
         replay = await call(bus)
-        return await follow_replay(bus, replay, timeout) if follow else replay
+        return await follow_replay(bus, replay, session.timeout) if follow else replay
 
-    print_replay(with_client(endpoints, work), as_json)
+    return replay_result(session.call(work))
 
 
 def _parse_rate(text: str | None) -> float | None:

@@ -6,73 +6,48 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.commands.group_records import Name, Replay, Yes
+from holdfast.cli.commands.group_records import Replay
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
-from holdfast.cli.output.printing import note, print_json, say
+from holdfast.cli.framework.options import (
+    Group,
+    Yes,
+    record_place,
+)
+from holdfast.cli.output.results import Note, Result
 
-Place = Annotated[str, typer.Argument(metavar="PLACE", help="The record, such as 'orders[0]@17'.")]
-_TIMEOUT = 10.0
+Record = Annotated[str, typer.Argument(metavar="PLACE", help="The record, such as 'orders[0]@17'.")]
 
 
-def retry(
-    name: Name,
-    place: Place,
-    replay: Replay = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command()
+def retry(session: Session, name: Group, place: Record, replay: Replay = None) -> Result:
     """Retry a waiting or parked record now, or clear a suspect."""
-    from holdfast.cli.framework.session import with_client
-
     at = record_place(place, "PLACE")
-    held_by = with_client(
-        endpoints, lambda bus: bus.retry_record(name, at, replay=replay, timeout=timeout)
+    held_by = session.call(
+        lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)
     ).held_by
-    _report(place, "is already delivered" if held_by else "is due now", held_by, as_json)
+    return _result(place, "is already delivered" if held_by else "is due now", held_by)
 
 
-def dead_letter(
-    name: Name,
-    place: Place,
-    replay: Replay = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command()
+def dead_letter(session: Session, name: Group, place: Record, replay: Replay = None) -> Result:
     """Move a stuck record to the group's dead-letter topic."""
-    from holdfast.cli.framework.session import with_client
-
     at = record_place(place, "PLACE")
-    done = with_client(
-        endpoints, lambda bus: bus.dead_letter_record(name, at, replay=replay, timeout=timeout)
-    )
-    _report(place, "is a dead letter now", done.held_by, as_json)
+    done = session.call(lambda bus: bus.dead_letter_record(name, at, replay=replay, timeout=session.timeout))
+    return _result(place, "is a dead letter now", done.held_by)
 
 
-def discard(
-    name: Name,
-    place: Place,
-    replay: Replay = None,
-    yes: Yes = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command()
+def discard(session: Session, name: Group, place: Record, replay: Replay = None, yes: Yes = False) -> Result:
     """Settle a stuck record without handling it."""
-    from holdfast.cli.framework.session import with_client
-
     at = record_place(place, "PLACE")
     confirm(yes, f"this settles {place} unhandled", f"Settle {place} unhandled?", "nothing was settled")
-    done = with_client(endpoints, lambda bus: bus.discard_record(name, at, replay=replay, timeout=timeout))
-    _report(place, "was discarded", done.held_by, as_json)
+    done = session.call(lambda bus: bus.discard_record(name, at, replay=replay, timeout=session.timeout))
+    return _result(place, "was discarded", done.held_by)
 
 
-def _report(place: str, outcome: str, held_by: str | None, as_json: bool) -> None:
-    if as_json:
-        print_json({"record": place, "held_by": held_by})
-        return
-    say(f"{place} {outcome}")
-    if held_by:
-        note(f"worker {held_by} holds the record, and may still handle it; restart that worker if it hangs")
+def _result(place: str, outcome: str, held_by: str | None) -> Result:
+    held = f"worker {held_by} holds the record, and may still handle it; restart that worker if it hangs"
+    return Result(
+        {"record": place, "held_by": held_by}, f"{place} {outcome}", Note(held) if held_by else None
+    )

@@ -8,8 +8,10 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.framework.options import Json, Timeout
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.framework.command import command
+from holdfast.cli.framework.options import Timeout
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Result, Table
 from holdfast.errors import HoldfastError
 
 _DEFAULT_DIRECTORY = Path("holdfast-data/local")
@@ -21,6 +23,7 @@ Directory = Annotated[
 ]
 
 
+@command()
 def up(
     directory: Directory = _DEFAULT_DIRECTORY,
     port: Annotated[
@@ -50,8 +53,7 @@ def up(
         ),
     ] = True,
     timeout: Timeout = 30.0,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Start three local brokers and the console in the background.
 
     The command starts only the processes that are not running, and waits for a leader.
@@ -78,36 +80,27 @@ def up(
         }
         for broker in brokers.brokers
     ]
-    if as_json:
-        found = {
-            "leader": started.leader_id,
-            "started": list(started.started),
-            "brokers": rows,
-            "console": url,
-        }
-        if brokers.security is not None:
-            found["certificate"] = str(brokers.security.admin)
-        print_json(found)
-        return
-    print_table(["NODE", "ADDRESS", "ROLE", "PID", "LOG"], [[str(v) for v in row.values()] for row in rows])
-    if not started.started:
-        say("all three were running already")
+    facts = {"leader": started.leader_id, "started": started.started, "brokers": rows, "console": url}
+    lines = [] if started.started else ["all three were running already"]
     if url is not None:
-        say(f"console: {url}")
+        lines.append(f"console: {url}")
     addresses = ",".join(brokers.address_of(broker) for broker in brokers.brokers)
     if brokers.security is not None:
+        facts["certificate"] = str(brokers.security.admin)
         folder = shlex.quote(str(brokers.security.admin))
-        say("these brokers require a certificate or token; to connect as the administrator, run:")
-        say(f"holdfast context add local --use --replace --endpoint {addresses} --certificate {folder}")
+        lines += [
+            "these brokers require a certificate or token; to connect as the administrator, run:",
+            f"holdfast context add local --use --replace --endpoint {addresses} --certificate {folder}",
+        ]
     elif port != _DEFAULT_PORT:
-        # Elsewhere than where the other commands look by themselves.
-        say(f"export HOLDFAST_ENDPOINTS={addresses}")
+        # Other commands find the brokers by themselves only at the default ports.
+        lines.append(f"export HOLDFAST_ENDPOINTS={addresses}")
+    table = Table(["NODE", "ADDRESS", "ROLE", "PID", "LOG"], [[str(v) for v in row.values()] for row in rows])
+    return Result(facts, table, lines)
 
 
-def down(
-    directory: Directory = _DEFAULT_DIRECTORY,
-    as_json: Json = False,
-) -> None:
+@command()
+def down(directory: Directory = _DEFAULT_DIRECTORY) -> Result:
     """Stop the brokers and the console that `up` started.
 
     Their data is kept.
@@ -118,9 +111,7 @@ def down(
     brokers = LocalBrokers(directory)
     had_console = stop_console(brokers)
     stopped = brokers.down()
-    if as_json:
-        print_json({"stopped": stopped, "console": had_console})
-    else:
-        stopped += ["the console"] if had_console else []
-        none = f"no broker was running in {directory}; --dir selects another directory"
-        say(f"stopped {', '.join(stopped)}; data stays in {directory}" if stopped else none)
+    names = ", ".join([*stopped, "the console"] if had_console else stopped)
+    none = f"no broker was running in {directory}; --dir selects another directory"
+    text = f"stopped {names}; data stays in {directory}" if names else none
+    return Result({"stopped": stopped, "console": had_console}, text)

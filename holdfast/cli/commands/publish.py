@@ -9,7 +9,8 @@ from typing import Annotated, Literal
 import typer
 
 from holdfast.cli.framework.arguments import original_bytes
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PriorityOption
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import Headers, PriorityOption, Topic
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.input.format_names import InputFormat
 from holdfast.errors import FailedPreconditionError, UnknownTopicError
@@ -20,7 +21,7 @@ Skip = Annotated[
         "--skip", min=0, metavar="N", help="Skip the first N records, to continue an interrupted run."
     ),
 ]
-Patience = Annotated[
+PublishTimeout = Annotated[
     float,
     typer.Option(
         "--timeout",
@@ -31,8 +32,10 @@ Patience = Annotated[
 ]
 
 
+@command(timeout=None)
 def publish(
-    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")],
+    session: Session,
+    topic: Topic,
     values: Annotated[
         list[str] | None,
         typer.Argument(
@@ -76,7 +79,7 @@ def publish(
             help="For NDJSON and CSV, the field that holds the event time. For other input, the time itself.",
         ),
     ] = None,
-    written: Annotated[
+    timestamp_format: Annotated[
         str | None,
         typer.Option(
             "--timestamp-format",
@@ -94,12 +97,7 @@ def publish(
             "idempotency key itself. The topic needs --idempotency-ttl.",
         ),
     ] = None,
-    headers: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--header", "-H", metavar="NAME=VALUE", help="Add this header to every record. May be repeated."
-        ),
-    ] = None,
+    headers: Headers = None,
     partition: Annotated[
         int | None,
         typer.Option(
@@ -161,9 +159,8 @@ def publish(
     ] = None,
     priority: PriorityOption = None,
     skip: Skip = 0,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Patience = 60.0,
-    as_json: Json = False,
+    *,
+    timeout: PublishTimeout = 60.0,
 ) -> None:
     """Publish records from arguments, a file or standard input.
 
@@ -173,8 +170,7 @@ def publish(
     """
     from holdfast import Client
     from holdfast.cli.actions.delaying import When, delay_all
-    from holdfast.cli.actions.publishing import Wishes, publish_all
-    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.actions.publishing import PublishOptions, publish_all
     from holdfast.cli.input.csv_files import Layout, parse_separator
     from holdfast.cli.input.events import Fields
     from holdfast.cli.input.formats import Reading
@@ -184,8 +180,10 @@ def publish(
         layout = Layout(None if separator is None else parse_separator(separator), title_lines, decimal_mark)
     except ValueError as error:
         raise typer.BadParameter(f"{error}.", param_hint="'--separator'") from None
-    wishes = Wishes(timeout, skip, tuple([parse_header(text) for text in headers or ()]), partition, priority)
-    fields = Fields(key, timestamp, idempotency_key, _time_format(written))
+    options = PublishOptions(
+        timeout, skip, tuple([parse_header(text) for text in headers or ()]), partition, priority
+    )
+    fields = Fields(key, timestamp, idempotency_key, _time_format(timestamp_format))
     when = None if (delay, at, name) == (None, None, None) else When.parse(delay, at, name)
     if when and (timestamp, idempotency_key, partition, priority) != (None, None, None, None):
         raise typer.BadParameter(
@@ -199,11 +197,11 @@ def publish(
                 if source.is_csv and (info := await bus.schema(topic, timeout=timeout)):
                     source.schema = info.document
             if when:
-                await delay_all(bus, topic, source.events, when, wishes, as_json=as_json)
+                await delay_all(bus, topic, source.events, when, options)
             else:
-                (await publish_all(bus, topic, source, wishes)).show(as_json=as_json)
+                (await publish_all(bus, topic, source, options)).result().print()
 
-        with_client(endpoints, send)
+        session.call(send)
 
 
 def parse_header(text: str) -> tuple[str, bytes]:

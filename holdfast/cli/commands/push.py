@@ -10,13 +10,16 @@ from typing import Annotated
 import typer
 
 import holdfast
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Attempts, Endpoints, Json
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import Attempts
 from holdfast.cli.framework.times import parse_position, parse_seconds
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.log_format import TextFormatter
 
 
+@command(timeout=None)
 def push(
+    session: Session,
     topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic, or a pattern.")],
     url: Annotated[str, typer.Argument(metavar="URL", help="The URL that receives the records.")],
     group: Annotated[
@@ -49,16 +52,12 @@ def push(
         ),
     ] = 15.0,
     attempts: Attempts = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """Send records to a URL as signed webhooks until Ctrl-C.
 
     Records with the same key are sent in order. By default, a failed record is retried for three days, and
     then becomes a dead letter in GROUP.dead.
     """
-    from holdfast.cli.actions.reading import to_place
-    from holdfast.cli.framework.session import with_client
     from holdfast.integrations.webhooks import RETRY, webhook
     from holdfast.text.text_input import utf8_lines
 
@@ -68,7 +67,7 @@ def push(
 
     secrets = read(secret_file).split()
     bearer_token = None if bearer_file is None else read(bearer_file)
-    position = to_place(parse_position(start, "--from"))
+    position = parse_position(start, "--from").for_client()
     gone = False
 
     async def deliver(bus: holdfast.Client) -> None:
@@ -96,7 +95,7 @@ def push(
     log = logging.StreamHandler()
     log.setFormatter(TextFormatter())
     logging.basicConfig(level=logging.WARNING, handlers=[log])
-    with_client(endpoints, deliver)
+    session.call(deliver)
     if gone:
         raise FailedPreconditionError(
             f"the endpoint answered 410 Gone; group {group} keeps the unsent records"

@@ -1,14 +1,19 @@
-"""``holdfast quota``: how much each identity may publish."""
+"""Defines ``holdfast quota``, which limits how much each identity may publish."""
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, parse_size
-from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import parse_size
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Result, Table
+from holdfast.text.sizes import human_bytes
+
+if TYPE_CHECKING:
+    from holdfast import Client
 
 app = typer.Typer(no_args_is_help=True, help="Limit how much each identity may publish.")
 
@@ -29,11 +34,11 @@ Topic = Annotated[
         show_default=False,
     ),
 ]
-_TIMEOUT = 10.0
 
 
-@app.command("set")
+@command(app, "set")
 def set_quota(
+    session: Session,
     identity: Identity,
     topic: Topic = "",
     size: Annotated[
@@ -60,10 +65,7 @@ def set_quota(
             help="The maximum number of open publish streams. 0 means no limit.",
         ),
     ] = 0,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Set or replace a quota. Each broker enforces it separately.
 
     Example: holdfast quota set billing --bytes 10MiB --requests 1000
@@ -75,12 +77,12 @@ def set_quota(
             "To forbid publishing, use `holdfast auth disallow`."
         )
     from holdfast import Quota
-    from holdfast.cli.framework.session import with_client
-    from holdfast.text.sizes import human_bytes
 
-    async def replace(bus: Any) -> None:
+    async def replace(bus: Client) -> None:
         before = [
-            old for old in await bus.quotas(timeout=timeout) if (old.identity, old.topic) == (identity, topic)
+            old
+            for old in await bus.quotas(timeout=session.timeout)
+            if (old.identity, old.topic) == (identity, topic)
         ]
         await bus.set_quota(
             identity,
@@ -88,7 +90,7 @@ def set_quota(
             bytes_per_second=most,
             requests_per_second=requests,
             streams=streams,
-            timeout=timeout,
+            timeout=session.timeout,
         )
         for old in before:
             for option, was, now in (
@@ -99,59 +101,40 @@ def set_quota(
                 if was and not now:
                     note(f"removed the limit {option} {was}: `quota set` replaces the whole quota")
 
-    with_client(endpoints, replace)
-    if as_json:
-        print_json(asdict(Quota(identity, topic, most, requests, streams)))
-    else:
-        limits = (
-            f"{human_bytes(most) if most else 'any number of bytes'} and {requests or 'any number of'} "
-            f"requests a second, {streams or 'any number of'} streams"
-        )
-        say(f"{identity} may publish {limits}" + (f", to {topic}" if topic else ""))
+    session.call(replace)
+    limits = (
+        f"{human_bytes(most) if most else 'any number of bytes'} and {requests or 'any number of'} "
+        f"requests a second, {streams or 'any number of'} streams"
+    )
+    text = f"{identity} may publish {limits}" + (f", to {topic}" if topic else "")
+    return Result(Quota(identity, topic, most, requests, streams), text)
 
 
-@app.command("remove")
-def remove(
-    identity: Identity,
-    topic: Topic = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "remove")
+def remove(session: Session, identity: Identity, topic: Topic = "") -> Result:
     """Remove a quota."""
-    from holdfast.cli.framework.session import with_client
-
-    with_client(endpoints, lambda bus: bus.remove_quota(identity, topic, timeout=timeout))
-    if as_json:
-        print_json({"identity": identity, "topic": topic})
-    else:
-        say(f"{identity} no longer has its own quota" + (f" for {topic}" if topic else ""))
+    session.call(lambda bus: bus.remove_quota(identity, topic, timeout=session.timeout))
+    return Result(
+        {"identity": identity, "topic": topic},
+        f"{identity} no longer has its own quota" + (f" for {topic}" if topic else ""),
+    )
 
 
-@app.command("list")
-def list_quotas(
-    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "list")
+def list_quotas(session: Session) -> Result:
     """List the quotas."""
-    from holdfast.cli.framework.session import with_client
-    from holdfast.text.sizes import human_bytes
 
-    quotas = with_client(endpoints, lambda bus: bus.quotas(timeout=timeout))
-    if as_json:
-        print_json({"quotas": quotas})
-    elif quotas:
-        print_table(
-            ["IDENTITY", "TOPIC", "BYTES/S", "REQUESTS/S", "STREAMS"],
-            [
-                [
-                    quota.identity,
-                    quota.topic or "all",
-                    human_bytes(quota.bytes_per_second) if quota.bytes_per_second else "",
-                    quota.requests_per_second or "",
-                    quota.streams or "",
-                ]
-                for quota in quotas
-            ],
-        )
-    else:
-        note("no quotas; set one: holdfast quota set IDENTITY --bytes 10MiB")
+    quotas = session.call(lambda bus: bus.quotas(timeout=session.timeout))
+    columns = ["IDENTITY", "TOPIC", "BYTES/S", "REQUESTS/S", "STREAMS"]
+    rows = [
+        [
+            quota.identity,
+            quota.topic or "all",
+            human_bytes(quota.bytes_per_second) if quota.bytes_per_second else "",
+            quota.requests_per_second or "",
+            quota.streams or "",
+        ]
+        for quota in quotas
+    ]
+    empty = "no quotas; set one: holdfast quota set IDENTITY --bytes 10MiB"
+    return Result({"quotas": quotas}, Table(columns, rows, empty))

@@ -5,18 +5,22 @@ from __future__ import annotations
 import getpass
 import os
 import sys
+import time
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from holdfast.cli.framework.command import command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import Json
-from holdfast.cli.output.printing import note, print_result
+from holdfast.cli.framework.options import Yes
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Result
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import FailedPreconditionError
 
 
+@command()
 def recover(
     data_dir: Annotated[
         Path, typer.Argument(metavar="DIR", help="The data directory of the surviving broker.")
@@ -39,9 +43,8 @@ def recover(
             "--skip-entry", metavar="N", help="Give up the operation that stops the brokers at log entry N."
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    as_json: Json = False,
-) -> None:
+    yes: Yes = False,
+) -> Result:
     """Turn a stopped broker into a new cluster after a lost majority, or on a snapshot of its disk.
 
     The command first shows what may be lost. If several brokers survived, use the one with the longest log.
@@ -52,22 +55,20 @@ def recover(
     if promote and skip_entry is not None:
         raise typer.BadParameter("it cannot be combined with --promote.", param_hint="'--skip-entry'")
     if promote:
-        _promote(data_dir, force=force, moved=moved, yes=yes, as_json=as_json)
-    elif force or moved:
+        return _promote(data_dir, force=force, moved=moved, yes=yes)
+    if force or moved:
         raise typer.BadParameter("it needs --promote.", param_hint="'--force'" if force else "'--moved'")
-    else:
-        _recover(data_dir, skip_entry, yes=yes, as_json=as_json)
+    return _recover(data_dir, skip_entry, yes=yes)
 
 
-def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool) -> None:
+def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool) -> Result:
     import secrets
-    import time
 
     from holdfast.cli.actions import entry_skipping
     from holdfast.cluster import entry_skip
     from holdfast.cluster.configuration import Member
     from holdfast.cluster.recovery import examine
-    from holdfast.cluster.recovery import recover as go_on
+    from holdfast.cluster.recovery import recover as make_sole_member
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage import journal
     from holdfast.storage.identity import open_existing
@@ -105,7 +106,7 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
             report = {**facts, "lost": skip.lost, "later_entries": skip.later_entries}
             entry_skipping.save(data_dir / f"skipped-entry-{skip_entry}.json", skip.original.command, report)
             journal.rewrite(writer, skip.replacement)
-        go_on(writer, Member(node_id, directory=secrets.token_bytes(16)), secrets.token_bytes(16))
+        make_sole_member(writer, Member(node_id, directory=secrets.token_bytes(16)), secrets.token_bytes(16))
         append_offline(writer, AuditEvent("recover", "cluster", facts), node_id, time.time_ns() // 1000)
         store.commit()
     step = "start it without `members`"
@@ -113,13 +114,12 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
         skipped["next_failing_entry"] = index = skip.next_failure.index
         step = f"entry {index} fails too, so run this command again with --skip-entry {index}"
     result = {"node_id": node_id, "cluster_id": cluster_id, "last_index": found.last_index, "removed": others}
-    print_result(f"{node_id} is a cluster of its own now: {step}", result | skipped, as_json=as_json)
+    return Result(result | skipped, f"{node_id} is a cluster of its own now: {step}")
 
 
-def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bool) -> None:
+def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool) -> Result:
     import asyncio
     import secrets
-    import time
 
     from holdfast.cli.actions.promotion_checks import objections
     from holdfast.cluster import promotion
@@ -135,7 +135,7 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bo
                 "production. To rehearse, restore a backup. If the active site is lost and this directory "
                 "has replaced the original, add --moved. Nothing was changed"
             )
-        # Nothing in a snapshot of a whole disk tells it from the original, so every promotion warns.
+        # A snapshot of a whole disk looks exactly like the original, so every promotion warns.
         note("to rehearse, restore a backup: a promoted snapshot of a standby's disk can stop production")
         with store.read() as reader:
             plan = promotion.plan(reader, node_id)
@@ -149,24 +149,16 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bo
                 raise FailedPreconditionError(f"{reason}. Nothing was changed; --force overrides this check")
             note(f"warning: {reason}")
         note(f"if the site of {', '.join(lost)} is only cut off, it accepts records until the sites meet")
-        confirm(
-            yes,
-            "a promotion cannot be undone",
-            f"Promote {node_id}?",
-            "nothing was changed",
-            f"cluster {cluster_id} at {data_dir}",
-        )
+        cluster = f"cluster {cluster_id} at {data_dir}"
+        confirm(yes, "a promotion cannot be undone", f"Promote {node_id}?", "nothing was changed", cluster)
         writer = store.writer()
         promotion.promote(writer, plan, secrets.token_bytes(16), secrets.token_bytes(16))
         facts = {"site": plan.own.site, "last_index": last_index, "time_us": plan.time_us, "removed": lost}
         event = AuditEvent("recover", "cluster", {"user": _system_user(), **facts})
         append_offline(writer, event, node_id, time.time_ns() // 1000)
         store.commit()
-    print_result(
-        f"site {plan.own.site} is the cluster now: start {node_id} with its usual settings",
-        {"node_id": node_id, "cluster_id": cluster_id, **facts},
-        as_json=as_json,
-    )
+    text = f"site {plan.own.site} is the cluster now: start {node_id} with its usual settings"
+    return Result({"node_id": node_id, "cluster_id": cluster_id, **facts}, text)
 
 
 def _system_user() -> str:

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
 from holdfast.cli.commands.route import NewKey
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import Group
 from holdfast.cli.framework.times import parse_seconds
-from holdfast.cli.output.printing import note, print_json, print_result, say
-from holdfast.text.shell import command
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Result
+from holdfast.text import shell
 from holdfast.text.sizes import counted
 
 app = typer.Typer(no_args_is_help=True, help="Change a topic's partitions or key, by moving to a new topic.")
@@ -21,15 +21,9 @@ app = typer.Typer(no_args_is_help=True, help="Change a topic's partitions or key
 Old = Annotated[str, typer.Argument(metavar="OLD", help="The name of the old topic.")]
 
 
-class Step(StrEnum):
-    """Names a step that ``status`` can be asked about."""
-
-    PUBLISHERS = "publishers"
-    DELETION = "deletion"
-
-
-@app.command("start")
+@command(app, "start", timeout=None)
 def start(
+    session: Session,
     old: Old,
     new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the new topic.")],
     partitions: Annotated[
@@ -41,42 +35,29 @@ def start(
         str | None,
         typer.Option("--dead-letter", metavar="TOPIC", help="The topic for records that cannot be copied."),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Create the new topic with the old one's settings and schema, and the route that fills it."""
-    from holdfast.cli.framework.session import with_client
     from holdfast.operations.repartition.start import start
 
     check_given(new_key, "--new-key", "the same key")
-    route = with_client(
-        endpoints,
-        lambda bus: start(bus, old, new, partitions=partitions, new_key=new_key, dead_letter=dead_letter),
+    route = session.call(
+        lambda bus: start(bus, old, new, partitions=partitions, new_key=new_key, dead_letter=dead_letter)
     )
-    text = f"{old} is being copied into {new}; next: {command('repartition status', old)}"
-    print_result(text, {"route": route.name, "to": new}, as_json=as_json)
+    text = f"{old} is being copied into {new}; next: {shell.command('repartition status', old)}"
+    return Result({"route": route.name, "to": new}, text)
 
 
-@app.command("move")
-def move(
-    old: Old,
-    group: Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")],
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 60.0,
-    as_json: Json = False,
-) -> None:
+@command(app, "move", timeout=60.0)
+def move(session: Session, old: Old, group: Group) -> None:
     """Make a group read the new topic, without the records that it has settled.
 
     The command waits until the group's workers have stopped, and until the route has caught up.
     """
-    from holdfast.cli.framework.session import with_client
     from holdfast.operations.repartition.move import move
 
-    moved = with_client(endpoints, lambda bus: move(bus, old, group, timeout=timeout))
+    moved = session.call(lambda bus: move(bus, old, group, timeout=session.timeout))
     text = f"moved {group} to {moved.to}, where it has {counted(moved.waiting, 'record')} to handle"
-    print_result(
-        f"{group} already reads {moved.to}" if moved.earlier else text, asdict(moved), as_json=as_json
-    )
+    Result(moved, f"{group} already reads {moved.to}" if moved.earlier else text).print()
     if moved.retrying:
         note(f"retrying or parked records begin with their first attempt again: {moved.retrying:,}")
     if moved.dead_letters:
@@ -90,11 +71,12 @@ def move(
         )
 
 
-@app.command("status")
+@command(app, "status")
 def status(
+    session: Session,
     old: Old,
     before: Annotated[
-        Step | None,
+        Literal["publishers", "deletion"] | None,
         typer.Option(
             "--before",
             metavar="STEP",
@@ -110,32 +92,24 @@ def status(
             help="The old topic counts as in use until it has had no record for this long.",
         ),
     ] = 60.0,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 10.0,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Show what is missing before publishers may move, and before the old topic may be deleted.
 
     The command first waits until the route has copied all records that were published so far. It also
     lists the named delayed records, quotas and grants that stay behind; these do not change the exit status.
     """
-    from holdfast.cli.framework.session import with_client
     from holdfast.operations.repartition.status import status
 
-    found = with_client(endpoints, lambda bus: status(bus, old, quiet=quiet, timeout=timeout))
+    found = session.call(lambda bus: status(bus, old, quiet=quiet, timeout=session.timeout))
     first, later = found.before_publishers, found.before_deletion[len(found.before_publishers) :]
     lines = [f"before publishers move to {found.to}:" if first else f"publishers may move to {found.to}"]
     lines += [f"  {each}" for each in first]
     if later:
         lines += [f"before {old} is deleted:", *(f"  {each}" for each in later)]
     elif not first:
-        lines += [f"{old} may be deleted:", f"  {command('topic delete', old)}"]
-        lines += [f"  {command('route delete', found.route)}"]
+        lines += [f"{old} may be deleted:", f"  {shell.command('topic delete', old)}"]
+        lines += [f"  {shell.command('route delete', found.route)}"]
     if found.stays_behind:
         lines += [f"stays behind in {old}:", *(f"  {each}" for each in found.stays_behind)]
-    if as_json:
-        print_json(asdict(found))
-    for line in () if as_json else lines:
-        say(line)
-    if before is not None and (first if before is Step.PUBLISHERS else found.before_deletion):
-        raise typer.Exit(1)
+    missing = before is not None and (first if before == "publishers" else found.before_deletion)
+    return Result(found, lines, exit_code=1 if missing else 0)

@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
 from holdfast.cli.framework.arguments import original_bytes
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import End, Partitions, StopAfter
 from holdfast.cli.framework.times import parse_position
 
 
-class Basis(StrEnum):
-    """Says which of a record's two times is meant."""
-
-    RECORD = "record"
-    APPEND = "append"
-
-
+@command(timeout=None)
 def replay(
+    session: Session,
     topics: Annotated[
         list[str], typer.Argument(metavar="TOPIC…", help="Topic names, or patterns such as 'orders.*'.")
     ],
@@ -32,10 +27,7 @@ def replay(
             "every partition that is read (see --partition).",
         ),
     ] = "earliest",
-    end: Annotated[
-        str | None,
-        typer.Option("--to", metavar="POSITION", help="Stop before this position. Default: the current end."),
-    ] = None,
+    end: End = None,
     key: Annotated[
         str | None, typer.Option("--key", metavar="KEY", help="Print only the records with this key.")
     ] = None,
@@ -51,19 +43,12 @@ def replay(
         bool,
         typer.Option("--skip-redriven", help="Skip the copies that redrives published."),
     ] = False,
-    partitions: Annotated[
-        list[int] | None,
-        typer.Option(
-            "--partition", "-p", min=0, metavar="N", help="Use only this partition. May be repeated."
-        ),
-    ] = None,
+    partitions: Partitions = None,
     follow: Annotated[
         bool,
         typer.Option("--follow", help="Continue with new records until Ctrl-C."),
     ] = False,
-    limit: Annotated[
-        int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="Stop after this many records.")
-    ] = None,
+    limit: StopAfter = None,
     last: Annotated[
         int | None,
         typer.Option(
@@ -75,12 +60,12 @@ def replay(
         ),
     ] = None,
     basis: Annotated[
-        Basis,
+        Literal["record", "append"],
         typer.Option(
             "--time-basis",
             help="Whether --from and --to refer to event times (record) or append times (append).",
         ),
-    ] = Basis.RECORD,
+    ] = "record",
     linearizable: Annotated[
         bool,
         typer.Option(
@@ -88,8 +73,6 @@ def replay(
             help="Fail unless the leader confirms that the output includes every acknowledged record.",
         ),
     ] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """Print stored records without a consumer group.
 
@@ -97,7 +80,6 @@ def replay(
     With several topics or a pattern, all records are in the order of the cluster's log.
     """
     from holdfast.cli.actions.reading import ReplayRequest, print_replay, printer
-    from holdfast.cli.framework.session import with_client
     from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
@@ -111,13 +93,12 @@ def replay(
             )
         from holdfast.cli.actions.newest import print_newest
 
-        with_client(
-            endpoints,
+        session.call(
             lambda bus: print_newest(
                 bus,
                 topics[0],
                 last,
-                printer(as_json),
+                printer(),
                 partitions=tuple(partitions or ()),
                 follow=follow,
                 linearizable=linearizable,
@@ -134,10 +115,10 @@ def replay(
         partitions=tuple(partitions or ()),
         follow=follow,
         limit=limit,
-        basis="append" if basis is Basis.APPEND else "record",
+        basis=basis,
         linearizable=linearizable,
         where=where,
         skip_redriven=skip_redriven,
         key=key_bytes,
     )
-    with_client(endpoints, lambda bus: print_replay(bus, request, as_json=as_json))
+    session.call(lambda bus: print_replay(bus, request))

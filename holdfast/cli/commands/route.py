@@ -9,17 +9,12 @@ import typer
 
 from holdfast.cli.commands.publish import parse_header
 from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import Topic, Yes
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import (
-    note,
-    print_json,
-    print_table,
-    say,
-    shown_time,
-    text_or_base64,
-)
+from holdfast.cli.output.printing import note, shown_time, text_or_base64
+from holdfast.cli.output.results import Result, Table
 from holdfast.text.plain_text import readable
 
 if TYPE_CHECKING:
@@ -28,7 +23,6 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True, help="Copy the records that match a condition into another topic.")
 
 Name = Annotated[str, typer.Argument(metavar="ROUTE", help="The name of the route.")]
-Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")]
 Where = Annotated[
     str | None,
     typer.Option(
@@ -43,11 +37,11 @@ NewKey = Annotated[
         "--new-key", metavar="EXPR", help="An expression for the key of the copy, such as json.customer."
     ),
 ]
-_TIMEOUT = 10.0
 
 
-@app.command("set")
+@command(app, "set")
 def set_route(
+    session: Session,
     name: Name,
     to: Annotated[str, typer.Option("--to", metavar="TOPIC", help="The target topic, which must exist.")],
     topics: Annotated[
@@ -84,26 +78,20 @@ def set_route(
             "--dead-letter", metavar="TOPIC", help="The topic for records that cause an error in the route."
         ),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Create a route, or replace its whole definition.
 
     Example: holdfast route set big --topic orders --to big
     """
-    from holdfast.cli.actions.reading import to_place
-    from holdfast.cli.framework.session import with_client
-
     sources = [*(topics or ()), *(patterns or ())]
     if not sources:
         raise typer.BadParameter("name the sources with --topic or --pattern.")
     _check_expressions(where, new_key)
-    begin = to_place(parse_position(start, "--start"))
+    begin = parse_position(start, "--start").for_client()
     condition = None if (where or "").lower() == "none" else where
 
-    async def work(bus: holdfast.Client) -> holdfast.RouteInfo:
-        return await bus.set_route(
+    route = session.call(
+        lambda bus: bus.set_route(
             name,
             sources,
             to=to,
@@ -112,65 +100,46 @@ def set_route(
             start=begin,
             dead_letter=dead_letter,
             exclude=exclude or (),
-            timeout=timeout,
+            timeout=session.timeout,
         )
+    )
+    return Result(route, _describe(route))
 
-    route = with_client(endpoints, work)
-    _show(route, as_json)
 
-
-@app.command("describe")
-def describe(
-    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "describe")
+def describe(session: Session, name: Name) -> Result:
     """Show a route's definition, state, lag and counters."""
-    from holdfast.cli.framework.session import with_client
+    route = session.call(lambda bus: bus.route(name, timeout=session.timeout))
+    return Result(route, _describe(route))
 
-    _show(with_client(endpoints, lambda bus: bus.route(name, timeout=timeout)), as_json)
 
-
-@app.command("wait")
-def wait(
-    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 60.0, as_json: Json = False
-) -> None:
+@command(app, "wait", timeout=60.0)
+def wait(session: Session, name: Name) -> Result:
     """Wait until a route has processed every record published so far."""
-    from holdfast.cli.framework.session import with_client
-
-    route = with_client(endpoints, lambda bus: bus.wait_for_route(name, timeout=timeout))
-    if as_json:
-        print_json(asdict(route))
-    else:
-        say(f"route {name} has caught up: {_counts(route)}")
+    route = session.call(lambda bus: bus.wait_for_route(name, timeout=session.timeout))
+    return Result(route, f"route {name} has caught up: {_counts(route)}")
 
 
-@app.command("list")
-def list_routes(
-    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "list")
+def list_routes(session: Session) -> Result:
     """List the routes."""
-    from holdfast.cli.framework.session import with_client
-
-    routes = with_client(endpoints, lambda bus: bus.routes(timeout=timeout))
-    if as_json:
-        print_json({"routes": routes})
-    elif routes:
-        print_table(
-            ["ROUTE", "FROM", "TO", "STATE", "LAG", "ROUTED", "ERRORS", "MISSED", "SET BY", "WHERE"],
-            [
-                [
-                    *(each.name, _sources(each), each.to, each.state),
-                    *(each.lag, each.routed, each.errors, each.missed),
-                    *(each.defined_by, each.where or ""),
-                ]
-                for each in routes
-            ],
-        )
-    else:
-        note("no routes; set one: holdfast route set ROUTE --topic TOPIC --to TOPIC --where EXPR")
+    routes = session.call(lambda bus: bus.routes(timeout=session.timeout))
+    columns = ["ROUTE", "FROM", "TO", "STATE", "LAG", "ROUTED", "ERRORS", "MISSED", "SET BY", "WHERE"]
+    rows = [
+        [
+            *(each.name, _sources(each), each.to, each.state),
+            *(each.lag, each.routed, each.errors, each.missed),
+            *(each.defined_by, each.where or ""),
+        ]
+        for each in routes
+    ]
+    empty = "no routes; set one: holdfast route set ROUTE --topic TOPIC --to TOPIC --where EXPR"
+    return Result({"routes": routes}, Table(columns, rows, empty))
 
 
-@app.command("seek")
+@command(app, "seek")
 def seek(
+    session: Session,
     name: Name,
     to: Annotated[
         str,
@@ -184,33 +153,24 @@ def seek(
             "--partition", min=0, metavar="N", help="Move only this partition, to an offset. May be repeated."
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
+    yes: Yes = False,
 ) -> None:
     """Move a route, for example back after you have corrected its condition.
 
     The route copies all matches from there on, including those that it has copied before.
     """
-    from holdfast.cli.actions.reading import to_place
-    from holdfast.cli.framework.session import with_client
-
-    place = to_place(parse_position(to, "--to"))
+    position = parse_position(to, "--to").for_client()
     where = "every partition"
     offsets: dict[int, int] = {}
     if partitions:
-        if not isinstance(place, int):
+        if not isinstance(position, int):
             raise typer.BadParameter("it needs an offset as --to.", param_hint="'--partition'")
-        offsets, where = dict.fromkeys(partitions, place), f"partition {', '.join(map(str, partitions))}"
+        offsets, where = dict.fromkeys(partitions, position), f"partition {', '.join(map(str, partitions))}"
     effect = f"route {name} will copy all matches from {to} on in {where}"
     effect += ", including those that it has copied before"
     confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved")
-    route = with_client(endpoints, lambda bus: bus.seek_route(name, offsets or place, timeout=timeout))
-    if as_json:
-        print_json(asdict(route))
-    else:
-        say(f"moved {name}; it has {route.lag:,} records to read")
+    route = session.call(lambda bus: bus.seek_route(name, offsets or position, timeout=session.timeout))
+    Result(route, f"moved {name}; it has {route.lag:,} records to read").print()
     if route.errors and route.dead_letter:
         note(
             f"earlier dead letters stay in {route.dead_letter}; discard those whose records the route reads "
@@ -218,28 +178,18 @@ def seek(
         )
 
 
-@app.command("delete")
-def delete(
-    name: Name,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "delete")
+def delete(session: Session, name: Name, yes: Yes = False) -> Result:
     """Delete a route and its position. The copied records are kept."""
-    from holdfast.cli.framework.session import with_client
-
     what = f"route {name} with its position"
     confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
-    with_client(endpoints, lambda bus: bus.delete_route(name, timeout=timeout))
-    if as_json:
-        print_json({"deleted": name})
-    else:
-        say(f"deleted {name}")
+    session.call(lambda bus: bus.delete_route(name, timeout=session.timeout))
+    return Result({"deleted": name}, f"deleted {name}")
 
 
-@app.command("explain", cls=ValuesCommand)
+@command(app, "explain", cls=ValuesCommand)
 def explain(
+    session: Session,
     topic: Topic,
     value: Annotated[str, typer.Argument(metavar="VALUE", help="The value of the sample record.")],
     key: Annotated[
@@ -251,44 +201,27 @@ def explain(
             "--header", "-H", metavar="NAME=VALUE", help="A header of the sample record. May be repeated."
         ),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Show where the routes would copy a sample record, and why.
 
     The command publishes nothing.
     """
-    from holdfast.cli.framework.session import with_client
-
     pairs = [parse_header(text) for text in headers or ()]
     content, key_bytes = original_bytes(value), original_bytes(key or "")
-    verdicts = with_client(
-        endpoints, lambda bus: bus.explain_routes(topic, content, key_bytes, headers=pairs, timeout=timeout)
+    verdicts = session.call(
+        lambda bus: bus.explain_routes(topic, content, key_bytes, headers=pairs, timeout=session.timeout)
     )
-    if as_json:
-        print_json({"routes": list(map(_verdict_dict, verdicts))})
-    elif verdicts:
-        print_table(
-            ["ROUTE", "FROM", "RESULT", "TO", "KEY", "WHY"],
-            [
-                [
-                    *(
-                        each.route,
-                        each.topic,
-                        "match" if each.matches else "error" if each.error else "no match",
-                    ),
-                    *(each.to or "", readable(each.key or b""), _why(each)),
-                ]
-                for each in verdicts
-            ],
-        )
-    else:
-        note(f"no route reads {topic}")
+    rows = [
+        [each.route, each.topic, _outcome(each), each.to or "", readable(each.key or b""), _why(each)]
+        for each in verdicts
+    ]
+    table = Table(["ROUTE", "FROM", "RESULT", "TO", "KEY", "WHY"], rows, f"no route reads {topic}")
+    return Result({"routes": list(map(_verdict_dict, verdicts))}, table)
 
 
-@app.command("test")
+@command(app, "test", timeout=60.0)
 def try_route(
+    session: Session,
     topic: Topic,
     where: Where = None,
     new_key: NewKey = None,
@@ -298,31 +231,20 @@ def try_route(
             "--last", min=1, max=1_000_000, metavar="N", help="The number of recent records to test."
         ),
     ] = 10_000,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 60.0,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Test a condition on the latest records of a topic.
 
     The command publishes nothing.
     """
-    from holdfast.cli.framework.session import with_client
-
     if where is None and new_key is None:
         raise typer.BadParameter("nothing to try: give --where or --new-key.")
     _check_expressions(where, new_key)
-    trial = with_client(
-        endpoints, lambda bus: bus.test_route(topic, where=where, new_key=new_key, last=last, timeout=timeout)
+    trial = session.call(
+        lambda bus: bus.test_route(topic, where=where, new_key=new_key, last=last, timeout=session.timeout)
     )
-    if as_json:
-        print_json(asdict(trial))
-        return
     total = trial.matches + trial.others + trial.errors
-    say(
-        f"{total:,} records: {trial.matches:,} match, {trial.others:,} do not, {trial.errors:,} give an error"
-    )
-    for example in trial.examples:
-        say(f"  {example}")
+    counts = f"{trial.matches:,} match, {trial.others:,} do not, {trial.errors:,} give an error"
+    return Result(trial, f"{total:,} records: {counts}", (f"  {example}" for example in trial.examples))
 
 
 def _check_expressions(where: str | None, new_key: str | None) -> None:
@@ -330,10 +252,7 @@ def _check_expressions(where: str | None, new_key: str | None) -> None:
     check_given(new_key, "--new-key", "the same key")
 
 
-def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
-    if as_json:
-        print_json(asdict(route))
-        return
+def _describe(route: holdfast.RouteInfo) -> list[str]:
     facts = {
         "route": f"{route.name}, version {route.version}, "
         f"set by {route.defined_by} at {shown_time(route.defined_at)}",
@@ -347,13 +266,15 @@ def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
         "last error": route.last_error,
         "error time": shown_time(route.last_error_at) if route.last_error_at else "",
     }
-    for label, text in facts.items():
-        if text:
-            say(f"{label:<13}{text}")
+    return [f"{label:<13}{text}" for label, text in facts.items() if text]
 
 
 def _counts(route: holdfast.RouteInfo) -> str:
     return f"{route.routed:,} routed, {route.errors:,} errors, {route.missed:,} missed"
+
+
+def _outcome(verdict: holdfast.RouteVerdict) -> str:
+    return "match" if verdict.matches else "error" if verdict.error else "no match"
 
 
 def _why(verdict: holdfast.RouteVerdict) -> str:

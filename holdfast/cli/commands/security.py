@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.framework.options import Json
-from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
+from holdfast.cli.framework.command import command
+from holdfast.cli.output.printing import attributes, note
+from holdfast.cli.output.results import Result, Table
 from holdfast.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ Days = Annotated[
 ]
 
 
-@app.command("init")
+@command(app, "init")
 def init(
     directory: Annotated[
         Path, typer.Argument(metavar="[DIR]", help="The directory to create.", show_default=True)
@@ -67,7 +68,6 @@ def init(
             "days.",
         ),
     ] = False,
-    as_json: Json = False,
 ) -> None:
     """Create a CA, and certificates for the brokers and an administrator."""
     from holdfast.certificates.directory import CertificateDirectory
@@ -77,13 +77,13 @@ def init(
         made.complete(_parse_nodes(nodes), [admin], days=days)
     else:
         made.create(directory, _parse_nodes(nodes), [admin], days=days)
-    _print(list(made.entries()), as_json=as_json)
+    _result(list(made.entries())).print()
     if not nodes:
         note(f"no broker has a certificate yet: holdfast security issue --node {_NODE}{_named(directory)}")
     note(f"keep {made.authority_files[1]} secret: anyone who has this key can act as any identity")
 
 
-@app.command("issue")
+@command(app, "issue")
 def issue(
     names: Annotated[
         list[str] | None,
@@ -92,8 +92,7 @@ def issue(
     nodes: Nodes = None,
     directory: Directory = _DIRECTORY,
     days: Days = 365,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Create certificates for clients or additional brokers."""
     from holdfast.certificates.directory import CertificateDirectory
 
@@ -101,10 +100,10 @@ def issue(
     if not names and not brokers:
         raise typer.BadParameter(f"name a client, or a broker with --node {_NODE}.", param_hint="'NAME'")
     made = CertificateDirectory(directory).issue(brokers, dict.fromkeys(names or ()), days=days)
-    _print(made, as_json=as_json)
+    return _result(made)
 
 
-@app.command("renew")
+@command(app, "renew")
 def renew(
     names: Annotated[
         list[str] | None,
@@ -114,8 +113,7 @@ def renew(
     ] = None,
     directory: Directory = _DIRECTORY,
     days: Days = 365,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Extend the validity of certificates.
 
     The keys do not change, so you need to copy only ca.crt and tls.crt. Brokers and running clients load the
@@ -123,10 +121,10 @@ def renew(
     """
     from holdfast.certificates.directory import CertificateDirectory
 
-    _print(CertificateDirectory(directory).renew(names or (), days=days), as_json=as_json)
+    return _result(CertificateDirectory(directory).renew(names or (), days=days))
 
 
-@app.command("show")
+@command(app, "show")
 def show(
     path: Annotated[
         Path,
@@ -139,33 +137,24 @@ def show(
     problems_only: Annotated[
         bool, typer.Option("--problems", help="Show only certificates with problems.")
     ] = False,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Show each certificate's owner, expiry date and problems.
 
     The exit code is 1 if there is a problem. A certificate that expires within 30 days counts as a problem.
     """
-    found = _look(path)
-    shown = [(file, looked) for file, looked in found if looked.problems or not problems_only]
-    if as_json:
-        for file, looked in shown:
-            print_json(_as_dict(file, looked))
-    elif shown:
-        print_table(
-            ["NAME", "KIND", "UNTIL", "HOSTS", "FILE"],
-            [
-                [looked.name, looked.kind, f"{looked.ends:%Y-%m-%d}", ", ".join(looked.hosts), file]
-                for file, looked in shown
-            ],
-        )
-        for file, looked in shown:
-            for problem in looked.problems:
-                say(f"{looked.name} ({file}): {problem}")
-    if any(looked.problems for _, looked in found):
-        raise typer.Exit(1)
+    found = _inspect(path)
+    shown = [(file, checked) for file, checked in found if checked.problems or not problems_only]
+    rows = [[it.name, it.kind, f"{it.ends:%Y-%m-%d}", ", ".join(it.hosts), file] for file, it in shown]
+    problems = [f"{it.name} ({file}): {problem}" for file, it in shown for problem in it.problems]
+    return Result(
+        [_as_dict(file, checked) for file, checked in shown],
+        Table(["NAME", "KIND", "UNTIL", "HOSTS", "FILE"], rows) if rows else None,
+        problems,
+        exit_code=1 if problems else 0,
+    )
 
 
-def _look(path: Path) -> list[tuple[Path, Looked]]:
+def _inspect(path: Path) -> list[tuple[Path, Looked]]:
     from datetime import UTC, datetime
 
     from holdfast.certificates import files
@@ -173,46 +162,40 @@ def _look(path: Path) -> list[tuple[Path, Looked]]:
     from holdfast.certificates.directory import CertificateDirectory
 
     now = datetime.now(UTC)
-    looked: list[tuple[Path, Path | None, Path | None]]
+    checked: list[tuple[Path, Path | None, Path | None]]
     if path.is_dir() and not (path / files.CERT).exists():
         directory = CertificateDirectory(path)
         cert, key = directory.authority_files
-        # Its key may well be kept elsewhere.
-        looked = [(cert, key if key.exists() else None, None)] if cert.exists() else []
+        # The CA's key may be kept elsewhere.
+        checked = [(cert, key if key.exists() else None, None)] if cert.exists() else []
         folders = [entry.folder for entry in directory.entries()]
-        if not looked and not folders:
+        if not checked and not folders:
             raise ConfigurationError(f"{path} has no certificates; `holdfast security init` makes some")
     elif path.is_dir():
-        looked, folders = [], [path]
+        checked, folders = [], [path]
     else:
-        looked, folders = [(path, None, None)], []
+        checked, folders = [(path, None, None)], []
     for folder in folders:
         ca = folder / files.CA
-        looked.append((folder / files.CERT, folder / files.KEY, ca if ca.exists() else None))
+        checked.append((folder / files.CERT, folder / files.KEY, ca if ca.exists() else None))
     try:
-        return [(cert, look_at(cert, key, ca, now)) for cert, key, ca in looked]
+        return [(cert, look_at(cert, key, ca, now)) for cert, key, ca in checked]
     except ValueError as error:
         raise ConfigurationError(str(error)) from None
 
 
-def _print(entries: list[Entry], *, as_json: bool) -> None:
+def _result(entries: list[Entry]) -> Result:
     from holdfast.certificates import files
 
-    found = [(entry, _look(entry.folder)[0][1]) for entry in entries]
-    if as_json:
-        for entry, looked in found:
-            print_json(_as_dict(entry.folder / files.CERT, looked))
-        return
-    print_table(
-        ["NAME", "KIND", "UNTIL", "FOLDER"],
-        [[entry.name, entry.kind, f"{looked.ends:%Y-%m-%d}", entry.folder] for entry, looked in found],
-    )
+    found = [(entry, _inspect(entry.folder)[0][1]) for entry in entries]
+    facts = [_as_dict(entry.folder / files.CERT, checked) for entry, checked in found]
+    rows = [[entry.name, entry.kind, f"{checked.ends:%Y-%m-%d}", entry.folder] for entry, checked in found]
+    return Result(facts, Table(["NAME", "KIND", "UNTIL", "FOLDER"], rows))
 
 
-def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
-
-    more = {"from": looked.begins, "until": looked.ends, "file": str(file), "problems": looked.problems}
-    return attributes(looked, "name kind hosts issuer") | more
+def _as_dict(file: Path, checked: Looked) -> dict[str, Any]:
+    more = {"from": checked.begins, "until": checked.ends, "file": str(file), "problems": checked.problems}
+    return attributes(checked, "name kind hosts issuer") | more
 
 
 def _parse_nodes(texts: list[str] | None) -> dict[str, list[str]]:

@@ -7,13 +7,16 @@ from typing import Annotated, Any
 
 import typer
 
-from holdfast.cli.framework.options import Json, parse_size
+from holdfast.cli.framework.command import command
+from holdfast.cli.framework.options import parse_size
 from holdfast.cli.framework.repeated_options import warn_overridden
 from holdfast.cli.output.printing import report
+from holdfast.cli.output.results import wants_json
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import ConfigurationError, DataDirectoryError
 
 
+@command()
 def serve(
     config: Annotated[
         Path | None, typer.Option("--config", "-c", metavar="FILE", help="Read settings from this TOML file.")
@@ -70,7 +73,6 @@ def serve(
             help="Set any other setting, such as raft.heartbeat_ms=50. May be repeated.",
         ),
     ] = None,
-    as_json: Json = False,
 ) -> None:
     """Run a broker in the foreground until Ctrl-C or SIGTERM.
 
@@ -94,7 +96,7 @@ def serve(
         "members": members,
         "join_only": True if join else None,
         "quota_bytes": None if quota is None else parse_size(quota, "--quota"),
-        "log.format": "json" if as_json else None,
+        "log.format": "json" if wants_json() else None,
     }
     overrides |= {name: value for name, value in named.items() if value is not None}
     require_broker_system("a broker")
@@ -110,5 +112,5 @@ def serve(
         # Only systemd is told that another start would fail too, because scripts expect status 1.
         if not systemd.is_supervised() or systemd.is_transient(error):
             raise
-        report(error, as_json=as_json)
+        report(error, as_json=wants_json())
         raise typer.Exit(systemd.MISCONFIGURED) from None

@@ -6,23 +6,23 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import Topic
 
 
+@command(timeout=None)
 def table(
-    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")],
+    session: Session,
+    topic: Topic,
     key: Annotated[
         str | None, typer.Argument(metavar="[KEY]", help="Print only this key, and fail if it has no value.")
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", help="Continue with each change until Ctrl-C.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """Print the latest value of each key in a topic, sorted by key.
 
     With --follow, a deleted key is printed without a value.
     """
     from holdfast.cli.actions.tables import print_table_of
-    from holdfast.cli.framework.session import with_client
 
-    with_client(endpoints, lambda bus: print_table_of(bus, topic, key, follow=follow, as_json=as_json))
+    session.call(lambda bus: print_table_of(bus, topic, key, follow=follow))

@@ -3,171 +3,139 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated, Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import Topic, Yes
 from holdfast.cli.framework.setting_options import parse_options, setting_options
-from holdfast.cli.output.printing import attributes, note, print_json, print_table, say
+from holdfast.cli.output.printing import attributes, note
+from holdfast.cli.output.results import Note, Result, Table, Text
 from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnknownTopicError
 from holdfast.settings.topics import PARTITIONS, TOPIC_LIMITS, TOPIC_SETTINGS
-from holdfast.text.shell import command
+from holdfast.text import shell
+from holdfast.text.durations import human_duration
 from holdfast.text.sizes import counted, human_bytes
+
+if TYPE_CHECKING:
+    from holdfast import Client, TopicInfo
 
 app = typer.Typer(help="Create, list, describe, update, compact and delete topics.", no_args_is_help=True)
 
-Name = Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")]
-_TIMEOUT = 10.0
 
-
-@app.command("create")
+@command(app, "create")
 @setting_options(TOPIC_SETTINGS, creates=True)
 def create(
-    name: Name,
+    session: Session,
+    name: Topic,
     if_not_exists: Annotated[
         bool,
         typer.Option(
             "--if-not-exists", help="Succeed if the topic already exists with the same number of partitions."
         ),
     ] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
     **given: Any,
-) -> None:
+) -> Result:
     """Create a topic."""
     settings = {"partitions": PARTITIONS.default} | parse_options(TOPIC_SETTINGS.values(), given)
-    from holdfast.cli.framework.session import with_client
 
-    async def make(bus: Any) -> Any:
+    async def make(bus: Client) -> TopicInfo:
         await _note_unknown_groups(bus, settings)
-        return await bus.create_topic(name, if_not_exists=if_not_exists, timeout=timeout, **settings)
+        return await bus.create_topic(name, if_not_exists=if_not_exists, timeout=session.timeout, **settings)
 
-    _show(with_client(endpoints, make), as_json)
+    return _result(session.call(make))
 
 
-@app.command("list")
-def list_topics(
-    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "list")
+def list_topics(session: Session) -> Result:
     """List the topics."""
-    from holdfast.cli.framework.session import with_client
-
-    topics = with_client(endpoints, lambda bus: bus.topics(timeout=timeout))
-    if as_json:
-        print_json({"topics": [_as_dict(topic) for topic in topics]})
-        return
+    topics = session.call(lambda bus: bus.topics(timeout=session.timeout))
     rows = []
     for topic in topics:
         info = topic.partition_info
         records = sum(p.records for p in info)
         rows.append([topic.name, topic.partitions, records, human_bytes(sum(p.bytes for p in info))])
-    if rows:
-        print_table(["TOPIC", "PARTITIONS", "RECORDS", "SIZE"], rows)
-    else:
-        note("no topics yet; create one: holdfast topic create NAME")
+    empty = "no topics yet; create one: holdfast topic create NAME"
+    table = Table(["TOPIC", "PARTITIONS", "RECORDS", "SIZE"], rows, empty)
+    return Result({"topics": [_as_dict(topic) for topic in topics]}, table)
 
 
-@app.command("describe")
-def describe(
-    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "describe")
+def describe(session: Session, name: Topic) -> Result:
     """Show a topic's limits and partitions."""
-    from holdfast.cli.framework.session import with_client
-
-    _show(with_client(endpoints, lambda bus: bus.topic(name, timeout=timeout)), as_json)
+    return _result(session.call(lambda bus: bus.topic(name, timeout=session.timeout)))
 
 
-@app.command("update")
+@command(app, "update")
 @setting_options(TOPIC_SETTINGS, creates=False)
 def update(
-    name: Name,
+    session: Session,
+    name: Topic,
     yes: Annotated[
         bool, typer.Option("--yes", "-y", help="Do not ask for confirmation before records are deleted.")
     ] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
     **given: Any,
-) -> None:
+) -> Result:
     """Change a topic's settings. Options that you omit keep their values."""
     changes = parse_options(TOPIC_LIMITS, given)
     if not changes:
         options = ", ".join(each.option for each in TOPIC_LIMITS)
         raise typer.BadParameter(f"nothing to change: give one of {options}.")
     from holdfast.cli.actions.trimming import lost_by
-    from holdfast.cli.framework.session import with_client
 
-    lost = "" if yes else with_client(endpoints, lambda bus: lost_by(bus, name, changes, timeout))
+    lost = "" if yes else session.call(lambda bus: lost_by(bus, name, changes, session.timeout))
     if lost:
         confirm(yes, f"this deletes {lost}", f"Delete {lost}?", "nothing was changed")
-    _show(with_client(endpoints, lambda bus: _update(bus, name, changes, timeout)), as_json)
+    return _result(session.call(lambda bus: _update(bus, name, changes, session.timeout)))
 
 
-@app.command("compact")
-def compact(
-    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "compact")
+def compact(session: Session, name: Topic) -> Result:
     """Compact a topic now, instead of waiting for the brokers."""
     from holdfast.cli.actions import compacting
-    from holdfast.cli.framework.session import with_client
 
-    done = with_client(endpoints, lambda bus: compacting.compact(bus, name, timeout))
-    if as_json:
-        print_json({"topic": name, "removed": done.removed, "keyless": done.keyless})
-        return
-    say(f"removed {counted(done.removed, 'record')} from {name}")
-    if done.keyless:
-        note(f"records without a key are never compacted; this pass found {done.keyless:,} new ones")
-
-
-@app.command("delete")
-def delete(
-    name: Name,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
-    """Delete a topic, its records, and all groups' positions in it."""
-    from holdfast.cli.framework.session import with_client
-
-    if yes or sys.stdin.isatty():  # else there is nobody to tell, nor to ask
-        with_client(endpoints, lambda bus: _tell_of_groups(bus, name, timeout))
-    confirm(
-        yes,
-        f"this deletes {name} with all its records",
-        f"Delete {name} with all its records?",
-        "nothing was deleted",
+    done = session.call(lambda bus: compacting.compact(bus, name, session.timeout))
+    keyless = f"records without a key are never compacted; this pass found {done.keyless:,} new ones"
+    return Result(
+        {"topic": name, "removed": done.removed, "keyless": done.keyless},
+        f"removed {counted(done.removed, 'record')} from {name}",
+        Note(keyless) if done.keyless else None,
     )
-    with_client(endpoints, lambda bus: bus.delete_topic(name, timeout=timeout))
-    if as_json:
-        print_json({"deleted": name})
-    else:
-        say(f"deleted {name}")
 
 
-async def _tell_of_groups(bus: Any, topic: str, timeout: float) -> None:
-    """Say who will miss the topic."""
+@command(app, "delete")
+def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
+    """Delete a topic, its records, and all groups' positions in it."""
+    if yes or sys.stdin.isatty():  # Otherwise the confirmation fails, and nothing is deleted.
+        session.call(lambda bus: _note_affected_groups(bus, name, session.timeout))
+    what = f"{name} with all its records"
+    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
+    session.call(lambda bus: bus.delete_topic(name, timeout=session.timeout))
+    return Result({"deleted": name}, f"deleted {name}")
+
+
+async def _note_affected_groups(bus: Client, topic: str, timeout: float) -> None:
+    """Name the groups that the deletion of the topic affects."""
     defined = [
         (group.name, group.definition) for group in await bus.groups(timeout=timeout) if group.definition
     ]
     readers = [name for name, definition in defined if topic in definition.topics]
-    buriers = [name for name, definition in defined if topic == definition.dead_letter]
+    dead_lettering = [name for name, definition in defined if topic == definition.dead_letter]
     if readers:
-        note(f"read by {_some(readers)}")
-    if buriers:
+        note(f"read by {_name_groups(readers)}")
+    if dead_lettering:
         note(
-            f"dead letters of {_some(buriers)} go to this topic; without it, they are parked "
+            f"dead letters of {_name_groups(dead_lettering)} go to this topic; without it, they are parked "
             "(holdfast group retries)"
         )
     await _warn_of_unmoved_groups(bus, topic)
 
 
-async def _warn_of_unmoved_groups(bus: Any, topic: str) -> None:
+async def _warn_of_unmoved_groups(bus: Client, topic: str) -> None:
     from holdfast.operations.repartition.start import find_route
     from holdfast.operations.repartition.status import unmoved_groups
 
@@ -178,35 +146,35 @@ async def _warn_of_unmoved_groups(bus: Any, topic: str) -> None:
         return  # No repartitioning is visible. The deletion itself reports a missing topic or grant.
     if groups:
         note(
-            f"warning: {_some(groups)} must still move to {new}, which is impossible once {topic} is "
-            f"deleted; first run: {command('repartition move', topic, groups[0])}"
+            f"warning: {_name_groups(groups)} must still move to {new}, which is impossible once {topic} is "
+            f"deleted; first run: {shell.command('repartition move', topic, groups[0])}"
         )
 
 
-def _some(groups: list[str]) -> str:
+def _name_groups(groups: list[str]) -> str:
     """Name the first five groups, and count the rest."""
     more = f" and {len(groups) - 5} more" if len(groups) > 5 else ""
     return f"{'group' if len(groups) == 1 else 'groups'} {', '.join(groups[:5])}{more}"
 
 
-async def _note_unknown_groups(bus: Any, settings: dict[str, Any]) -> None:
+async def _note_unknown_groups(bus: Client, settings: dict[str, Any]) -> None:
     from holdfast.cli.actions.unknown_group import note_unknown_group
 
     for limit in settings.get("backlog") or ():
         await note_unknown_group(bus, limit.group)
 
 
-async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) -> Any:
+async def _update(bus: Client, name: str, changes: dict[str, Any], timeout: float) -> TopicInfo:
     await _note_unknown_groups(bus, changes)
     before = await bus.topic(name, timeout=timeout)
     topic = await bus.change_topic(name, timeout=timeout, **changes)
     dropped = sorted({limit.group for limit in before.backlog} - {limit.group for limit in topic.backlog})
     if dropped:
-        note(f"removed the backlog limit of {_some(dropped)}: --backlog replaces the whole list")
+        note(f"removed the backlog limit of {_name_groups(dropped)}: --backlog replaces the whole list")
     return topic
 
 
-def _as_dict(topic: Any) -> dict[str, Any]:
+def _as_dict(topic: TopicInfo) -> dict[str, Any]:
     # A limit that is not set is null, not 0.
     found: dict[str, Any] = {
         "name": topic.name,
@@ -222,12 +190,11 @@ def _as_dict(topic: Any) -> dict[str, Any]:
     return found
 
 
-def _show(topic: Any, as_json: bool) -> None:
-    from holdfast.text.durations import human_duration
+def _result(topic: TopicInfo) -> Result:
+    return Result(_as_dict(topic), _describe(topic))
 
-    if as_json:
-        print_json(_as_dict(topic))
-        return
+
+def _describe(topic: TopicInfo) -> Iterator[Text]:
     limits = []
     if topic.compact_after_ms:
         after, ttl = human_duration(topic.compact_after_ms), human_duration(topic.tombstone_ttl_ms)
@@ -243,25 +210,16 @@ def _show(topic: Any, as_json: bool) -> None:
     if topic.archive_after_ms:
         kept += f"; archived after {human_duration(topic.archive_after_ms)}"
         if 0 < topic.retention_ms <= topic.archive_after_ms:
-            note("retention removes the records before they are old enough for the archive")
+            yield Note("retention removes the records before they are old enough for the archive")
     if topic.idempotency_ttl_ms:
         kept += f"; idempotency keys are remembered for {human_duration(topic.idempotency_ttl_ms)}"
     if topic.priority != "normal":
         kept += f"; priority {topic.priority}"
-    say(f"{topic.name}: {topic.partitions} {many}; {kept}")
-    for line in describe_limits(topic):
-        say(line)
+    yield (f"{topic.name}: {topic.partitions} {many}; {kept}")
+    yield from describe_limits(topic)
     if topic.partition_info:
-        print_table(
-            ["PARTITION", "START", "END", "RECORDS", "SIZE"],
-            [
-                [
-                    p.partition,
-                    p.start_offset,
-                    p.end_offset,
-                    p.records,
-                    human_bytes(p.bytes),
-                ]
-                for p in topic.partition_info
-            ],
-        )
+        rows = [
+            [p.partition, p.start_offset, p.end_offset, p.records, human_bytes(p.bytes)]
+            for p in topic.partition_info
+        ]
+        yield Table(["PARTITION", "START", "END", "RECORDS", "SIZE"], rows)

@@ -3,27 +3,30 @@
 from __future__ import annotations
 
 import sys
-from enum import StrEnum
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Literal
 
 import typer
 
-from holdfast.cli.commands.publish import Patience, Skip
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
+from holdfast.cli.commands.publish import PublishTimeout, Skip
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.options import (
+    End,
+    PartitionBy,
+    Partitions,
+    Topic,
+)
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import note, print_json
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Result, wants_json
 from holdfast.text.sizes import counted
 
 
-class ExportFormat(StrEnum):
-    NDJSON = "ndjson"
-    PARQUET = "parquet"
-
-
+@command(timeout=None)
 def export_topic(
-    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")],
+    session: Session,
+    topic: Topic,
     file: Annotated[
         Path | None,
         typer.Option(
@@ -34,7 +37,7 @@ def export_topic(
         ),
     ] = None,
     file_format: Annotated[
-        ExportFormat | None,
+        Literal["ndjson", "parquet"] | None,
         typer.Option(
             "--format",
             case_sensitive=False,
@@ -53,21 +56,11 @@ def export_topic(
             "--from", metavar="POSITION", help="Where to start: earliest, latest, a cut, a time or an offset."
         ),
     ] = "earliest",
-    end: Annotated[
-        str | None,
-        typer.Option("--to", metavar="POSITION", help="Stop before this position. Default: the current end."),
-    ] = None,
-    partitions: Annotated[
-        list[int] | None,
-        typer.Option(
-            "--partition", "-p", min=0, metavar="N", help="Use only this partition. May be repeated."
-        ),
-    ] = None,
+    end: End = None,
+    partitions: Partitions = None,
     skip_redriven: Annotated[
         bool, typer.Option("--skip-redriven", help="Leave out the copies that redrives published.")
     ] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    as_json: Json = False,
 ) -> None:
     """Write a topic's records to a file.
 
@@ -76,10 +69,9 @@ def export_topic(
     """
     from holdfast.cli.actions.exports import export_parquet, export_records, whole_file
     from holdfast.cli.actions.reading import ReplayRequest, progress_bar
-    from holdfast.cli.framework.session import with_client
 
     export = export_records
-    if file_format is ExportFormat.PARQUET:
+    if file_format == "parquet":
         # On a pipe, a failed export would end with Parquet's footer and look complete.
         if file is None or file.suffix == ".gz":
             raise typer.BadParameter("Parquet needs --file, with a name that does not end in .gz.")
@@ -102,16 +94,15 @@ def export_topic(
     if file is None:
         out = sys.stdout.buffer
         with progress_bar(request) as bar:
-            done = with_client(endpoints, lambda bus: export(bus, request, out, bar))
+            done = session.call(lambda bus: export(bus, request, out, bar))
         out.flush()
     else:
         with whole_file(file) as whole, progress_bar(request, to_stdout=False) as bar:
-            done = with_client(endpoints, lambda bus: export(bus, request, whole, bar))
-        if as_json:
-            print_json({"topic": topic, "exported": done.records, "file": str(file)})
-    if not as_json:
+            done = session.call(lambda bus: export(bus, request, whole, bar))
+        Result({"topic": topic, "exported": done.records, "file": str(file)}).print()
+    if not wants_json():
         note(f"exported {counted(done.records, 'record')} of {topic}")
-        if file_format is ExportFormat.PARQUET and values is None:
+        if file_format == "parquet" and values is None:
             note("the values are binary; to query their fields, use --values json or DuckDB's decode(value)")
     if done.copies:
         note(
@@ -125,8 +116,10 @@ def export_topic(
         )
 
 
+@command(timeout=None)
 def import_topic(
-    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")],
+    session: Session,
+    topic: Topic,
     file: Annotated[
         Path | None,
         typer.Option(
@@ -146,10 +139,9 @@ def import_topic(
         ),
     ] = None,
     skip: Skip = 0,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Patience = 60.0,
-    as_json: Json = False,
-) -> None:
+    *,
+    timeout: PublishTimeout = 60.0,
+) -> Result:
     """Publish the records of an export.
 
     Records keep their key, value, headers, event time, partition and order. If a record is refused, the
@@ -159,8 +151,7 @@ def import_topic(
 
     from holdfast import Appender, Client
     from holdfast.cli.actions.importing import placed_events
-    from holdfast.cli.actions.publishing import Published, Wishes, publish_all
-    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.actions.publishing import Published, PublishOptions, publish_all
     from holdfast.cli.input.sources import sized, standard_input
 
     if file is None and sys.stdin.isatty():
@@ -172,7 +163,7 @@ def import_topic(
         async def publish(bus: Client) -> Published:
             partitions = await Appender(bus, topic, timeout=timeout).partitions()
             source.events = placed_events(stream, source, topic, partitions, partition_by)
-            return await publish_all(bus, topic, source, Wishes(timeout, skip))
+            return await publish_all(bus, topic, source, PublishOptions(timeout, skip))
 
-        published = with_client(endpoints, publish)
-    published.show(as_json=as_json)
+        published = session.call(publish)
+    return published.result()

@@ -7,19 +7,20 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.framework.options import Json
-from holdfast.cli.output.printing import note, print_json, say
+from holdfast.cli.framework.command import command
+from holdfast.cli.output.printing import note
+from holdfast.cli.output.results import Note, Result
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import DataDirectoryError, StorageError, StorageFullError
 from holdfast.text.sizes import human_bytes
 
 
+@command()
 def vacuum(
     data_dir: Annotated[
         Path, typer.Option("--data-dir", metavar="DIR", help="The data directory of a stopped broker.")
     ],
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Rewrite a stopped broker's files without the bytes of erased, compacted and expired records.
 
     Vacuum one broker after the other. The disk needs space for a copy of the data. An interrupted vacuum
@@ -58,10 +59,10 @@ def vacuum(
     check_tidy(data_dir)
     for saved in sorted(data_dir.glob("skipped-entry-*.json")):
         note(f"warning: {saved} may still hold erased records; delete it when you no longer need it")
-    if as_json:
-        facts = {"index": done.index, "erasures": done.erasures, "bytes_before": before, "bytes_after": after}
-        print_json({"node_id": node_id, **facts})
-        return
-    say(f"vacuumed {node_id} up to log index {done.index}: {human_bytes(before)} to {human_bytes(after)}")
-    note(f"erases that this broker knows of: {done.erasures}")
-    note("start it, and check `holdfast cluster status` before you stop the next broker")
+    facts = {"index": done.index, "erasures": done.erasures, "bytes_before": before, "bytes_after": after}
+    return Result(
+        {"node_id": node_id, **facts},
+        f"vacuumed {node_id} up to log index {done.index}: {human_bytes(before)} to {human_bytes(after)}",
+        Note(f"erases that this broker knows of: {done.erasures}"),
+        Note("start it, and check `holdfast cluster status` before you stop the next broker"),
+    )

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
 from holdfast.cli.framework.arguments import original_bytes
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.printing import attributes, note, print_json, print_table, say, shown_time
+from holdfast.cli.output.printing import attributes, note, shown_time
+from holdfast.cli.output.results import Result, Table, Text, wants_json
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
 from holdfast.text.places import Place, format_place, parse_place
+from holdfast.text.plain_text import preview, readable
 
 if TYPE_CHECKING:
     import holdfast
 
-#: Events of one key or trace that are shown.
-_MOST = 20
+#: The command shows at most this many events of one key or trace.
+_MAX_EVENTS = 20
 _PRINTED_TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 #: A value is cut to this many characters.
 _VALUE_LENGTH = 1_000
@@ -38,7 +41,9 @@ class Event(NamedTuple):
     errors: dict[str, str]
 
 
+@command()
 def where(
+    session: Session,
     words: Annotated[
         list[str] | None,
         typer.Argument(
@@ -62,17 +67,12 @@ def where(
     since: Annotated[
         str, typer.Option("--since", metavar="POSITION", help="Where the search for --key or --trace starts.")
     ] = "1h",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = 10.0,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Show what happened to a record in each group and route.
 
     The output has the record's time, key and value, and each group's state and last error. For example, a
     record can be waiting, failed, done, dead or copied.
     """
-    from holdfast.cli.actions.reading import to_place
-    from holdfast.cli.framework.session import with_client
     from holdfast.operations.timeline import key_timeline
 
     words = words or []
@@ -82,39 +82,35 @@ def where(
             "give a place, or --key, or a topic with one of --key, --trace and --idempotency-key."
         )
     topic, partition, offset = ("".join(words), 0, 0) if searches else _parse_place(words)
-    begin = to_place(parse_position(since, "--since"))
+    begin = parse_position(since, "--since").for_client()
     key_bytes = original_bytes(key)
 
     async def find(bus: holdfast.Client) -> list[holdfast.FoundRecord]:
         if key_bytes and not words:
-            timeline = await key_timeline(bus, key_bytes, begin, timeout)
+            timeline = await key_timeline(bus, key_bytes, begin, session.timeout)
             note(f"found since {since}: {timeline.coverage}")
-            return [await bus.find_record(*each[1:], timeout=timeout) for each in timeline.entries]
+            return [await bus.find_record(*each[1:], timeout=session.timeout) for each in timeline.entries]
         if not searches or idempotency_key is not None:
             one = await bus.find_record(
-                topic, partition, offset, idempotency_key=idempotency_key, timeout=timeout
+                topic, partition, offset, idempotency_key=idempotency_key, timeout=session.timeout
             )
-            return [one] if as_json else await _with_copies(bus, [one], timeout)
+            return [one] if wants_json() else await _with_copies(bus, [one], session.timeout)
         found = await bus.find_records(
-            topic, key=key_bytes, trace_id=trace, start=begin, limit=_MOST, timeout=timeout
+            topic, key=key_bytes, trace_id=trace, start=begin, limit=_MAX_EVENTS, timeout=session.timeout
         )
-        if len(found) == _MOST:
-            note(f"the search ended after {_MOST} records; Client.find_records(limit=…) finds more")
-        elif found and since != "earliest" and not as_json:
+        if len(found) == _MAX_EVENTS:
+            note(f"the search ended after {_MAX_EVENTS} records; Client.find_records(limit=…) finds more")
+        elif found and since != "earliest" and not wants_json():
             note(f"the search began at --since {since}; give an earlier time to search further back")
-        return found if as_json else await _with_copies(bus, found, timeout)
+        return found if wants_json() else await _with_copies(bus, found, session.timeout)
 
     async def look(bus: holdfast.Client) -> list[Event]:
-        return [await _read_event(bus, each, timeout) for each in await find(bus)]
+        return [await _read_event(bus, each, session.timeout) for each in await find(bus)]
 
-    found = with_client(endpoints, look)
+    found = session.call(look)
     if not found:
         note(f"no such record in {topic or 'any topic'} since {since}; use --since to search further back")
-    for each in found:
-        if as_json:
-            print_json(_as_dict(each))
-        else:
-            _show(each)
+    return Result([_as_dict(each) for each in found], map(_describe, found))
 
 
 async def _with_copies(
@@ -123,10 +119,10 @@ async def _with_copies(
     """List events, their redriven and routed copies, and the copies of these."""
     found = list(events)
     seen = {(each.topic, each.partition, each.offset) for each in found}
-    for event in found:  # grows meanwhile
+    for event in found:  # The loop also visits the copies that it appends.
         copies = [each.copy for each in event.routes if each.stage == "copied"]
         for place in (*(each.redriven_as for each in event.groups), *copies):
-            if place is not None and place not in seen and len(found) < len(events) + _MOST:
+            if place is not None and place not in seen and len(found) < len(events) + _MAX_EVENTS:
                 seen.add(place)
                 # The route's line names the copy even if the caller may not read the copy's topic.
                 with suppress(PermissionDeniedError, UnauthenticatedError):
@@ -146,9 +142,7 @@ async def _read_event(bus: holdfast.Client, found: holdfast.FoundRecord, timeout
         return Event(found, error, errors)
 
 
-def _show(event: Event) -> None:
-    from holdfast.text.plain_text import preview
-
+def _describe(event: Event) -> Iterator[Text]:
     found, record, errors = event
     appended = (
         "removed by retention, compaction, an erase or a loss in the archive"
@@ -160,23 +154,23 @@ def _show(event: Event) -> None:
         if found.routed_from
         else ""
     )
-    say(f"{format_place(found.topic, found.partition, found.offset)}  {appended}{origin}")
+    yield (f"{format_place(found.topic, found.partition, found.offset)}  {appended}{origin}")
     if isinstance(record, Exception):
-        say(f"the value cannot be read: {record}")
+        yield (f"the value cannot be read: {record}")
     elif record is not None:
         key = "no key" if record.key is None else f"key {preview(record.key)}"
-        say(f"{key}  event time {shown_time(record.timestamp)}")
-        say(f"value\t{preview(record.value, _VALUE_LENGTH)}")
+        yield (f"{key}  event time {shown_time(record.timestamp)}")
+        yield (f"value\t{preview(record.value, _VALUE_LENGTH)}")
     if found.groups:
-        print_table(
+        yield Table(
             ["GROUP", "STATE", "DETAILS"],
             [[each.group, _stage(each), _details(each, errors.get(each.group))] for each in found.groups],
         )
     else:
-        say("no group that you may see reads it")
+        yield ("no group that you may see reads it")
     if found.routes:
         rows = [[each.route, each.stage, _route_details(each)] for each in found.routes]
-        print_table(["ROUTE", "RESULT", "DETAILS"], rows)
+        yield Table(["ROUTE", "RESULT", "DETAILS"], rows)
 
 
 def _route_details(each: holdfast.RecordInRoute) -> str:
@@ -201,8 +195,6 @@ def _stage(each: holdfast.RecordInGroup) -> str:
 
 
 def _details(each: holdfast.RecordInGroup, error: str | None) -> str:
-    from holdfast.text.plain_text import readable
-
     parts = []
     if each.member:
         parts.append(f"{readable(each.member.encode())} works on it")

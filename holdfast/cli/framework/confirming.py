@@ -12,14 +12,16 @@ from holdfast.text.plain_text import plain
 
 
 def confirm(yes: bool, what: str, question: str, otherwise: str, cluster: str = "") -> None:
-    """Go on when ``yes`` says so, or the person at the terminal.
+    """Return if ``yes`` is set, or if the user at the terminal agrees.
 
     Args:
+        what: the command's effect, for the error if there is no terminal.
+        otherwise: the note for a user who declines.
         cluster: names the cluster for the question. The default is the one that the command connects to.
 
     Raises:
-        typer.BadParameter: there is nobody to ask.
-        typer.Exit: they do not want it.
+        typer.BadParameter: there is no terminal.
+        typer.Exit: the user declined.
     """
     if yes:
         return
@@ -39,7 +41,7 @@ def _connected_cluster() -> str:
 
 
 def check_given(text: str | None, option: str, everything: str) -> None:
-    """Refuse an empty filter: it comes from a variable that is not set, and would mean ``everything``.
+    """Refuse an empty filter, which probably comes from an unset variable and would select ``everything``.
 
     Raises:
         typer.BadParameter: it is empty.

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from holdfast.common.target import Target
 
 DEFAULT_ENDPOINTS = ",".join(LOCAL)
-#: In place of addresses: nobody named any on the command line.
+#: Stands for the addresses if the command line has no ``--endpoint``.
 _NOT_GIVEN = ""
-#: What ``--context`` says, which every command with ``--endpoint`` takes; see ``context_option.py``.
+#: The value of ``--context``, which ``context_option.py`` adds to every command with ``--endpoint``.
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 #: The value of ``--endpoint``, by which a confirmation names the cluster.
 ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
@@ -43,6 +43,38 @@ Attempts = Annotated[
     typer.Option(
         "--attempts", metavar="N", min=0, help=f"{GROUP_SETTINGS['retry.attempts'].help} 0 retries forever."
     ),
+]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")]
+Group = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
+Partitions = Annotated[
+    list[int] | None,
+    typer.Option("--partition", "-p", min=0, metavar="N", help="Use only this partition. May be repeated."),
+]
+GroupTopics = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--topic",
+        "-t",
+        metavar="TOPIC",
+        help="Use only this topic. May be repeated. Default: all topics of the group.",
+    ),
+]
+Headers = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--header", "-H", metavar="NAME=VALUE", help="Add this header to every record. May be repeated."
+    ),
+]
+End = Annotated[
+    str | None,
+    typer.Option("--to", metavar="POSITION", help="Stop before this position. Default: the current end."),
+]
+Limit = Annotated[
+    int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="The maximum number of records.")
+]
+StopAfter = Annotated[
+    int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="Stop after this many records.")
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 

@@ -1,4 +1,4 @@
-"""Running a command's coroutine with a connection to the brokers."""
+"""Connects to the brokers, and runs a command's coroutine with the client."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 T = TypeVar("T")
 
-#: For a broker that takes connections to answer on them.
+#: The time that a broker has to answer after it has accepted a connection.
 _ANSWER_SECONDS = 5.0
-#: A person waits at the terminal: where every address refuses connections, nobody is there.
+#: The wait while every address refuses connections. It is short, because a user waits at the terminal.
 _REFUSED_SECONDS = 0.4
-#: A lost packet is sent again after a second.
+#: The wait while an address is silent. It allows for a lost packet, which TCP sends again after a second.
 _SILENT_SECONDS = 2.5
 _AGAIN_SECONDS = 0.05
 #: An address that stays silent gets no more connections than this.
 _TRIES_AT_ONCE = 16
-#: After so long the next address of a name is tried beside one that does not answer.
+#: If one address of a host name is silent for this long, the next one is tried in parallel.
 _NEXT_ADDRESS_SECONDS = 0.25
-#: Seconds that a script gives brokers to start.
+#: The variable with the seconds that a script gives brokers to start.
 _WAIT = "HOLDFAST_CLI_WAIT"
 _START_A_BROKER = (
     "start one (`holdfast serve`, or three: `holdfast up`) or name one "
@@ -37,7 +37,7 @@ _START_A_BROKER = (
 
 
 def with_client(endpoints: str, work: Callable[[holdfast.Client], Awaitable[T]]) -> T:
-    """Connect, do the work, close; Ctrl-C cancels the work, and is a KeyboardInterrupt."""
+    """Run ``work`` with a connected client. Ctrl-C cancels the work, and raises ``KeyboardInterrupt``."""
     addresses, target = find_target(endpoints)
 
     async def run() -> T:
@@ -45,7 +45,7 @@ def with_client(endpoints: str, work: Callable[[holdfast.Client], Awaitable[T]])
             try:
                 await _find_listener(addresses)
                 opened = await stack.enter_async_context(_client(addresses, target.security))
-            except TlsError as error:  # somebody is there
+            except TlsError as error:  # A broker answered, so the advice to start one would mislead.
                 if any(target.security.values()):
                     raise
                 raise TlsError(
@@ -81,7 +81,7 @@ async def _find_listener(addresses: list[str]) -> None:
     """Wait until one of the addresses takes connections.
 
     Raises:
-        UnavailableError: none does, and soon: gRPC would go on trying.
+        UnavailableError: no address accepts a connection. gRPC would keep trying until its timeout.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -110,7 +110,7 @@ async def requires_tls(endpoints: str) -> TlsError | None:
     for address in () if any(target.security.values()) else addresses:
         host, _, port = address.rpartition(":")
         other = f"{host}:{int(port) + CERTIFICATE_PORT}"
-        with suppress(TimeoutError, OverflowError):  # of a port that cannot be
+        with suppress(TimeoutError, OverflowError):  # The other port may exceed 65535.
             async with asyncio.timeout(_REFUSED_SECONDS):
                 if await takes_connections(other):
                     return TlsError(

@@ -18,9 +18,9 @@ def setting_options(settings: Mapping[str, Setting], *, creates: bool) -> Callab
     """Return a decorator that adds the options after a command's argument. Its ``**given`` receives them."""
 
     def decorate(command: Any) -> Any:
-        argument, *own, _given = inspect.signature(command, eval_str=True).parameters.values()
+        session, argument, *own, _given = inspect.signature(command, eval_str=True).parameters.values()
         added = [_parameter(each, creates) for each in settings.values() if creates or not each.fixed]
-        command.__signature__ = inspect.Signature([argument, *added, *own])
+        command.__signature__ = inspect.Signature([session, argument, *added, *own])
         return command
 
     return decorate

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Literal
 
 import typer
@@ -14,6 +14,7 @@ import typer
 import holdfast
 from holdfast.errors import InvalidArgumentError
 from holdfast.text import durations, positions
+from holdfast.text.time_text import moment
 
 if TYPE_CHECKING:
     from holdfast import Cut
@@ -28,6 +29,15 @@ class At:
     kind: Literal["earliest", "latest", "offset", "time", "cut"]
     number: int = 0
     cut: Cut | None = None
+
+    def for_client(self) -> datetime | int | Cut | Literal["earliest", "latest"]:
+        """Return the position in the form that the client takes."""
+        if self.kind == "time":
+            return moment(self.number)
+        if self.kind == "cut":
+            assert self.cut is not None
+            return self.cut
+        return self.number if self.kind == "offset" else self.kind
 
 
 @contextmanager

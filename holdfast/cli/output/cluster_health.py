@@ -1,12 +1,16 @@
-"""Turns the answers of all brokers into what ``holdfast cluster status`` says: the table, and what to do."""
+"""Turns the answers of all brokers into the output of ``holdfast cluster status``."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from holdfast import BrokerHealth, ClusterHealth, ClusterInfo
+from holdfast.cli.output.printing import attributes
+from holdfast.cli.output.results import Table, Text
 from holdfast.errors import FailedPreconditionError, NoLeaderError
-from holdfast.operations.sites import leader_view
+from holdfast.operations.findings import of_copies
+from holdfast.operations.sites import leader_view, of_sites, site_lines
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import human_bytes
 from holdfast.text.time_text import epoch_us
@@ -24,12 +28,19 @@ _COLUMNS = [
     "RELEASE",
     "HISTORY",
 ]
-_SITE_FIELDS = ("site", "lag_seconds", "lag_bytes", "lag_is_minimum")
 
 
-def status_table(view: ClusterHealth) -> tuple[list[str], list[list[object]]]:
-    """Return the columns, and one row for each broker."""
-    return _COLUMNS, [_row(node) for node in view.brokers]
+def describe_status(view: ClusterHealth) -> Iterator[Text]:
+    """Yield a table with one row for each broker, and the lines about the whole cluster."""
+    yield Table(_COLUMNS, [_row(node) for node in view.brokers])
+    if view.may_fail is not None:
+        yield failures_line(view.may_fail)
+    if view.leader_id is not None:
+        yield level_line(view.info)
+    yield from site_lines(view)
+    for finding in (*of_sites(view), *of_copies(view)):
+        yield f"{finding.title}. {finding.advice}"
+    yield vacuum_line(view) or None
 
 
 def failures_line(may_fail: int) -> str:
@@ -57,7 +68,7 @@ def level_line(status: ClusterInfo) -> str:
 
 
 def vacuum_line(view: ClusterHealth) -> str:
-    """Return the line that names the brokers that need a vacuum; empty: none does."""
+    """Return the line that names the brokers that need a vacuum, or an empty string."""
     names = ", ".join(node.node_id for node in view.brokers if node.info and node.info.needs_vacuum)
     return names and f"the files of {names} may hold bytes of erased records; `holdfast vacuum` removes them"
 
@@ -82,7 +93,7 @@ def status_dict(view: ClusterHealth) -> dict[str, Any]:
         members = {member.node_id: member for member in info.members}
         for node in nodes:
             if member := members.get(node["node_id"]):
-                node.update({name: getattr(member, name) for name in _SITE_FIELDS})
+                node.update(attributes(member, "site lag_seconds lag_bytes lag_is_minimum"))
     if view.leader_id is None:
         return found
     rises_at = view.info.level_rises_at
@@ -96,16 +107,13 @@ def status_dict(view: ClusterHealth) -> dict[str, Any]:
 
 
 def _broker_dict(broker: BrokerHealth) -> dict[str, Any]:
-    found: dict[str, Any] = {"node_id": broker.node_id, "address": broker.address, "role": broker.role}
+    found = attributes(broker, "node_id address role")
     info = broker.info
     if info is None:
         return found | {"problem": broker.problem}
-    for name in (
-        *("cluster_id", "version", "leader_id", "term", "commit_index", "applied_index", "first_log_index"),
-        *("last_log_index", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining"),
-        "needs_vacuum",
-    ):
-        found[name] = getattr(info, name)
+    found |= attributes(info, "cluster_id version leader_id term commit_index applied_index first_log_index")
+    found |= attributes(info, "last_log_index uptime_seconds data_bytes quota_bytes accepting_writes")
+    found |= attributes(info, "joining needs_vacuum")
     return found | {
         "leader_id": info.leader_id or "",
         "lag_entries": broker.lag_entries,
@@ -117,7 +125,7 @@ def _row(node: BrokerHealth) -> list[object]:
     answer = node.info
     if answer is None:
         return [node.node_id, node.address, f"unreachable: {node.problem}", *[""] * (len(_COLUMNS) - 3)]
-    # Without a leader nobody takes writes; only with one is it the lack of capacity.
+    # A broker refuses writes either because it has no leader, or because it is full.
     refused = "no: full" if answer.leader_id else "no: no leader"
     return [
         node.node_id,

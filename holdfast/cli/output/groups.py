@@ -1,8 +1,8 @@
-"""Prints groups and their records."""
+"""Describes groups and their records."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from itertools import chain, repeat
 from operator import attrgetter
@@ -10,14 +10,8 @@ from typing import Any
 
 from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
 from holdfast.cli.output import group_diagnosis
-from holdfast.cli.output.printing import (
-    attributes,
-    note,
-    print_json,
-    print_table,
-    say,
-    shown_time,
-)
+from holdfast.cli.output.printing import attributes, shown_time
+from holdfast.cli.output.results import Note, Result, Table, Text
 from holdfast.operations.records import Labels
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.units import Seconds
@@ -69,24 +63,25 @@ def list_row(group: GroupInfo) -> list[object]:
     ]
 
 
-def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = None) -> None:
-    """Print a group."""
-    if as_json:
-        more = {} if diagnosis is None else {"diagnosis": group_diagnosis.as_dict(diagnosis)}
-        print_json(as_dict(group) | more)
-        return
-    say(f"{group.name}: {_summary(group)}")
+def group_result(group: GroupInfo, diagnosis: GroupDiagnosis | None = None) -> Result:
+    """Describe a group."""
+    more = {} if diagnosis is None else {"diagnosis": group_diagnosis.as_dict(diagnosis)}
+    return Result(as_dict(group) | more, _describe(group, diagnosis))
+
+
+def _describe(group: GroupInfo, diagnosis: GroupDiagnosis | None) -> Iterator[Text]:
+    yield (f"{group.name}: {_summary(group)}")
     if diagnosis is not None:
-        say(diagnosis.in_words(group.definition))
+        yield (diagnosis.in_words(group.definition))
     if group.last_filter_error_at is not None:
-        say(f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})")
+        yield (f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})")
     if group.missed:
-        say(f"the group has {group.missed_in_words}")
+        yield (f"the group has {group.missed_in_words}")
     for member in group.members if group.dropped_topics else ():
         if dropped := [name for name in member.topics if name in group.dropped_topics]:
-            say(f"member {member.id} names {', '.join(dropped)}, which the group no longer reads")
+            yield (f"member {member.id} names {', '.join(dropped)}, which the group no longer reads")
     if group.redeliveries:
-        print_table(
+        yield Table(
             ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],
             [
                 [cause, n, shown_time(group.last_redelivery_at[cause])]
@@ -94,7 +89,7 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
             ],
         )
     if group.members:
-        print_table(
+        yield Table(
             ["MEMBER", "NAME", "KIND", "GRACE", "JOINED"],
             [
                 [
@@ -108,7 +103,7 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
             ],
         )
     if group.partitions:
-        print_table(
+        yield Table(
             ["TOPIC", "PARTITION", "FLOOR", "SETTLED ABOVE", "RETRYING", "OWNER"],
             [
                 [part.topic, part.partition, part.floor, part.settled_above, part.retrying, part.owner]
@@ -126,13 +121,9 @@ def retry_dict(record: RetryingRecord) -> dict[str, Any]:
     }
 
 
-def print_retries(records: list[RetryingRecord], as_json: bool, labels: Sequence[Labels] = ()) -> None:
-    """Print records that wait: a table with the labels of the first ones, or one object a line."""
-    if as_json:
-        for record in records:
-            print_json(retry_dict(record))
-        return
-    print_table(
+def describe_retries(records: list[RetryingRecord], labels: Sequence[Labels] = ()) -> Iterator[Text]:
+    """Yield a table of retrying and parked records. ``labels`` belong to the first records."""
+    yield Table(
         ["RECORD", "ATTEMPTS", "STATE", "LAST ERROR", "KEY", "TENANT"],
         [
             [
@@ -146,22 +137,22 @@ def print_retries(records: list[RetryingRecord], as_json: bool, labels: Sequence
         ],
     )
     if 0 < len(labels) < len(records):
-        note(f"only the first {len(labels)} records show their key and tenant")
-    _print_tracebacks(records)
-    note("to act on a record: holdfast group retry|dead-letter|discard GROUP 'RECORD'")
+        yield Note(f"only the first {len(labels)} records show their key and tenant")
+    yield from _tracebacks(records)
+    yield Note("to act on a record: holdfast group retry|dead-letter|discard GROUP 'RECORD'")
 
 
-def _print_tracebacks(records: list[RetryingRecord]) -> None:
-    """Print each distinct traceback once, on standard error so that scripts read only the table."""
+def _tracebacks(records: list[RetryingRecord]) -> Iterator[Note]:
+    """Yield each distinct traceback once, on standard error so that scripts read only the table."""
     places: dict[str, list[str]] = {}
     for record in records:
         if record.traceback:
             place = format_place(record.topic, record.partition, record.offset)
             places.setdefault(record.traceback, []).append(place)
     for traceback, (first, *others) in places.items():
-        note(f"{first} and {len(others)} more failed at:" if others else f"{first} failed at:")
+        yield Note(f"{first} and {len(others)} more failed at:" if others else f"{first} failed at:")
         for line in traceback.splitlines():
-            note(f"  {plain(line)}")
+            yield Note(f"  {plain(line)}")
 
 
 def _state(record: RetryingRecord) -> str:

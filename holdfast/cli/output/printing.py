@@ -27,7 +27,7 @@ _UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
 
 
-def to_json(value: Mapping[str, Any]) -> str:
+def to_json(value: object) -> str:
     """Return one line of JSON that is safe in a terminal. The values may be dataclasses and datetimes."""
     # A terminal of another encoding shows escapes; programs read the same from them.
     ascii_only = not (sys.stdout.encoding or "").lower().startswith("utf")
@@ -54,7 +54,7 @@ def shown_second(time: datetime | None) -> str | None:
     return None if time is None else shown_time(time.replace(microsecond=0))
 
 
-def print_json(value: Mapping[str, Any]) -> None:
+def print_json(value: object) -> None:
     """Print an object as one line of JSON."""
     print(plain(to_json(value)))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
 from holdfast.text.plain_text import plain
@@ -19,7 +20,7 @@ class ProgressBar:
     """Shows a progress bar on standard error, if that is a terminal and the work takes a while.
 
     Args:
-        name: the bar's label; empty: there is no bar.
+        name: the bar's label. An empty name hides the bar.
         at_once: show the bar from the first update on, because the next update may take long.
     """
 
@@ -47,6 +48,38 @@ class ProgressBar:
         counted = f"{records:,} records, {records / seconds:,.0f}/s" if records and seconds else ""
         self._progress.update(self._progress.task_ids[0], completed=done, total=total, counted=counted)
         self._progress.start()
+
+
+class ProgressLine:
+    """Shows a count whose total is unknown on one line of standard error, if that is a terminal.
+
+    Args:
+        describe: returns the line for a count.
+    """
+
+    def __init__(self, describe: Callable[[int], str], *, hidden: bool = False) -> None:
+        self._describe = describe
+        self._wanted = not hidden and sys.stderr.isatty()
+        self._next = 0.0
+        self.count = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.clear()
+
+    def update(self, count: int) -> None:
+        """Show a new count, at most five times a second."""
+        self.count = count
+        if self._wanted and time.monotonic() >= self._next:
+            self._next = time.monotonic() + 0.2
+            print(f"\r\x1b[K{self._describe(count)}", end="", file=sys.stderr, flush=True)
+
+    def clear(self) -> None:
+        """Erase the line."""
+        if self._next:
+            print("\r\x1b[K", end="", file=sys.stderr, flush=True)
 
 
 def _make_bar(name: str) -> Progress:

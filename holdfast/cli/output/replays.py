@@ -1,4 +1,4 @@
-"""Prints named replays, and follows one with a progress bar."""
+"""Describes named replays, and follows one with a progress bar."""
 
 from __future__ import annotations
 
@@ -11,27 +11,18 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
 from holdfast import Client, ReplayInfo
-from holdfast.cli.output.printing import (
-    note,
-    print_json,
-    print_table,
-    say,
-    shown_second,
-)
+from holdfast.cli.output.printing import note, shown_second
+from holdfast.cli.output.results import Result, Table
 from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
 
 _POLL_S = 0.25
-#: Workers need a moment to join, so a reason for waiting is shown once so many polls have seen it.
+#: Workers need a moment to join, so a reason for waiting is shown only after this many polls.
 _PATIENT_POLLS = 8
 
 
-def print_replay(replay: ReplayInfo, as_json: bool) -> None:
-    """Print one replay."""
-    if as_json:
-        print_json(_as_dict(replay))
-        return
-    say(f"replay {replay.name} of group {replay.group} is {replay.state}: {_progress(replay)}")
+def replay_result(replay: ReplayInfo) -> Result:
+    """Describe one replay."""
     lines = {
         "topics": ", ".join(replay.topics) or "all of the group",
         "where": replay.where,
@@ -40,46 +31,42 @@ def print_replay(replay: ReplayInfo, as_json: bool) -> None:
         "started": f"{shown_second(replay.started_at)} by {replay.started_by or 'an unknown caller'}",
         "note": replay.reason,
     }
-    for label, text in lines.items():
-        if text:
-            say(f"  {label + ':':<9}{text}")
+    return Result(
+        _as_dict(replay),
+        f"replay {replay.name} of group {replay.group} is {replay.state}: {_progress(replay)}",
+        (f"  {label + ':':<9}{text}" for label, text in lines.items() if text),
+    )
 
 
-def print_replays(replays: list[ReplayInfo], as_json: bool) -> None:
-    """Print a table of replays."""
-    if as_json:
-        print_json({"replays": list(map(_as_dict, replays))})
-    elif replays:
-        print_table(
-            [
-                "REPLAY",
-                "GROUP",
-                "STATE",
-                "WORKERS",
-                "DONE",
-                "TOTAL",
-                "MISSED",
-                "HANDLED",
-                "FILTERED",
-                "DEAD",
-                "EXPECTED END",
-                "STARTED BY",
-            ],
-            [
-                [
-                    *(each.name, each.group, each.state),
-                    *(f"{number:,}" for number in (each.members, each.done, each.total, each.missed)),
-                    *(
-                        "-" if each.handled is None else f"{number:,}"
-                        for number in (each.handled, each.filtered, each.dead)
-                    ),
-                    *(shown_second(each.expected_end) or "-", each.started_by or "-"),
-                ]
-                for each in replays
-            ],
-        )
-    else:
-        note("no replays")
+def replays_result(replays: list[ReplayInfo]) -> Result:
+    """Describe replays in a table."""
+    columns = [
+        "REPLAY",
+        "GROUP",
+        "STATE",
+        "WORKERS",
+        "DONE",
+        "TOTAL",
+        "MISSED",
+        "HANDLED",
+        "FILTERED",
+        "DEAD",
+        "EXPECTED END",
+        "STARTED BY",
+    ]
+    rows = [
+        [
+            *(each.name, each.group, each.state),
+            *(f"{number:,}" for number in (each.members, each.done, each.total, each.missed)),
+            *(
+                "-" if each.handled is None else f"{number:,}"
+                for number in (each.handled, each.filtered, each.dead)
+            ),
+            *(shown_second(each.expected_end) or "-", each.started_by or "-"),
+        ]
+        for each in replays
+    ]
+    return Result({"replays": list(map(_as_dict, replays))}, Table(columns, rows, "no replays"))
 
 
 async def follow_replay(bus: Client, replay: ReplayInfo, timeout: float) -> ReplayInfo:

@@ -84,9 +84,11 @@ async def test_describing_a_group_begins_with_a_slow_leader(tmp_path, monkeypatc
     async with three(tmp_path) as (brokers, _), connect(brokers[0].client_address) as bus:
         await bus.create_topic("orders")
         await bus.create_group("ledger", GroupDefinition(topics=["orders"]))
-        await asyncio.to_thread(describe, "ledger", brokers[0].client_address, 30)
+        await asyncio.to_thread(describe, "ledger", endpoints=brokers[0].client_address, timeout=30)
         assert "has a slow disk" in capsys.readouterr().out.splitlines()[0]
-        await asyncio.to_thread(describe, "ledger", brokers[0].client_address, 30, as_json=True)
+        await asyncio.to_thread(
+            describe, "ledger", endpoints=brokers[0].client_address, timeout=30, as_json=True
+        )
         printed = capsys.readouterr()
         assert json.loads(printed.out)["name"] == "ledger"
         assert "holdfast cluster lead" in printed.err

@@ -18,6 +18,7 @@ from holdfast.cli.actions.reading import ReplayRequest, print_replay
 from holdfast.cli.app import app
 from holdfast.cli.framework.times import At
 from holdfast.cli.output import progress
+from holdfast.cli.output.results import output_format
 from holdfast.errors import FailedPreconditionError
 from tests.support.shell import environment
 
@@ -125,7 +126,7 @@ async def test_a_replay_has_a_bar_unless_it_prints_to_the_terminal(address, monk
     async with holdfast.connect(address) as bus:
         await bus.create_topic(topic)
         await bus.publish_many(topic, [b"1", b"2"])
-        with redirect_stdout(stdout), redirect_stderr(stderr):
-            await print_replay(bus, request, as_json=True)
+        with redirect_stdout(stdout), redirect_stderr(stderr), output_format(as_json=True):
+            await print_replay(bus, request)
     assert [json.loads(line)["value"] for line in stdout.getvalue().splitlines()] == ["1", "2"]
     assert ("100%" in stderr.getvalue()) == has_bar
