@@ -116,8 +116,8 @@ if TYPE_CHECKING:
     from holdfast.conditions import Condition
     from holdfast.errors import HoldfastError
 
-#: The public names and where they live. Loaded when first asked for, so that
-#: brokers and command lines that use none of them do not pay for them.
+#: Maps the public names to their modules. Each name is imported on first use, so that brokers and commands do
+#: not spend time on imports that they do not need.
 _HOMES = {
     "client.appender": ("Appender", "NewRecord"),
     "client.model.access": ("AccessCheck", "Grant", "TokenInfo"),

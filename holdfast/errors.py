@@ -117,7 +117,7 @@ class PermissionDeniedError(HoldfastError):
     code = "PERMISSION_DENIED"
 
 
-# -- things that are not there, or are in the way -------------------------------
+# -- missing or conflicting objects ---------------------------------------------
 
 
 class UnknownTopicError(HoldfastError):
@@ -438,7 +438,7 @@ def _collect(base: type[HoldfastError]) -> dict[str, type[HoldfastError]]:
     return found
 
 
-#: Every reason and its class.
+#: Maps each reason on the wire to its error class.
 BY_REASON: Mapping[str, type[HoldfastError]] = _collect(HoldfastError)
 
 

@@ -5,35 +5,35 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-#: Headers whose names begin so are Holdfast's own. Up to the following number and bytes they do not count
-#: against a record's limits.
+#: The prefix of Holdfast's own headers. Up to the following count and size, they are exempt from a record's
+#: limits.
 OWN = "holdfast-"
 MAX_OWN_HEADERS = 32
 MAX_OWN_BYTES = 16 << 10
 
-#: Of dead letters: which group gave the record up, where it had read it, and why. Text, in UTF-8.
+#: The headers of a dead letter say, in UTF-8, which group gave the record up, where it was read, and why.
 DEAD = "holdfast-dead-"
 DEAD_GROUP = DEAD + "group"
 DEAD_TOPIC = DEAD + "topic"
 DEAD_PARTITION = DEAD + "partition"
 DEAD_OFFSET = DEAD + "offset"
-#: When the broker had appended it there, in microseconds since the Unix epoch.
+#: The time at which the original record was appended, in microseconds since the Unix epoch.
 DEAD_APPEND_US = DEAD + "append-us"
 DEAD_ATTEMPTS = DEAD + "attempts"
-#: A JSON list of [microseconds since the Unix epoch, text], oldest first.
+#: The record's errors, oldest first, as a JSON list of [microseconds since the Unix epoch, text].
 DEAD_ERRORS = DEAD + "errors"
 DEAD_TRACEBACK = DEAD + "traceback"
 DEAD_FIRST_US = DEAD + "first-us"
 #: The group's generation when it gave the record up.
 DEAD_GENERATION = DEAD + "generation"
 DEAD_REDRIVES = DEAD + "redrives"
-#: The named replay in which the record failed; absent: it failed as a live record.
+#: The named replay in which the record failed. The header is absent if the record failed in live delivery.
 DEAD_REPLAY = DEAD + "replay"
-#: Only before release 0.4: a JSON object with the numbers of `errors` and `headers` that did not fit.
+#: Releases before 0.4 wrote this JSON object, which counts the `errors` and `headers` that did not fit.
 DEAD_CUT = DEAD + "cut"
 
-#: Of redriven records: the group they are for, where they were published first, and how often
-#: they have been redriven.
+#: The headers of a redriven record say which group it is for, where it was first published, and how often it
+#: has been redriven.
 REDRIVE = "holdfast-redrive-"
 REDRIVE_GROUP = REDRIVE + "group"
 REDRIVE_TOPIC = REDRIVE + "topic"
@@ -41,29 +41,29 @@ REDRIVE_PARTITION = REDRIVE + "partition"
 REDRIVE_OFFSET = REDRIVE + "offset"
 REDRIVE_APPEND_US = REDRIVE + "append-us"
 REDRIVE_COUNT = REDRIVE + "count"
-#: From release 0.5 on: the topic that the copy was appended to.
+#: The topic that the copy was appended to. Releases before 0.5 did not write this header.
 REDRIVE_TARGET = REDRIVE + "target"
-#: From the second redrive on: the copy that failed, as TOPIC/PARTITION/OFFSET/APPEND-US.
+#: The earlier copy that failed, as TOPIC/PARTITION/OFFSET/APPEND-US. The first redrive has no such header.
 REDRIVE_PREVIOUS = REDRIVE + "previous"
-#: From feature level 5 on, with an empty value: no broker compacts a key in favour of this copy.
+#: From feature level 5 on, this empty header says that the copy replaces no record of its key in compaction.
 REDRIVE_KEEPS_KEY = REDRIVE + "keeps-key"
 
-#: Of the records of a schedule: its name.
+#: The name of the schedule that published the record.
 SCHEDULE = "holdfast-schedule"
-#: Of copies that a route made: ROUTE/TOPIC/PARTITION/OFFSET, the route and the place of the original.
+#: The route that made this copy, and the original record, as ROUTE/TOPIC/PARTITION/OFFSET.
 ROUTE = "holdfast-route"
-#: Of the tombstone that an erase appends, with an empty value.
+#: This empty header marks the tombstone that an erasure appends.
 ERASED = "holdfast-erased"
-#: Of a CloudEvent: what its record does not show of its JSON form.
+#: The details of a CloudEvent's JSON form that the record's value and other headers do not preserve.
 EVENT_FORM = "holdfast-event-form"
-#: Of a CloudEvent in a compacted topic, with an empty value: the record's value `null` stands for no data.
+#: This empty header marks a CloudEvent without data in a compacted topic, whose value is stored as `null`.
 EVENT_EMPTY = "holdfast-event-empty"
 
 #: W3C trace context.
 TRACEPARENT = "traceparent"
 TRACESTATE = "tracestate"
 
-#: Not a header of records, but gRPC metadata: the history that a call is meant for, in hexadecimal digits.
+#: This gRPC metadata, which is no record header, has the hexadecimal id of the history that a call is for.
 HISTORY_METADATA = "holdfast-history"
 
 _ROUTE_VALUE = re.compile(rb"([\w.-]{1,249})/([\w.-]{1,249})/(\d{1,9})/(\d{1,18})")

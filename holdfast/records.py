@@ -38,7 +38,7 @@ _MIN_HEADER_ENCODED = 2
 _ZSTD_LEVEL = 3
 #: A zstd frame that needs a larger window than this is refused, to bound the reader's memory.
 _ZSTD_WINDOW = 16 << 20
-#: A column with this many bytes of values is read and written in place. For less, protobuf is faster.
+#: A column with at least this many bytes of values bypasses protobuf, which is faster only for less.
 _IN_PLACE_BYTES = 32 << 10
 #: Translates the last byte of a varint to 1, and all others to 0.
 _ENDS_VARINT = bytes(byte < 0x80 for byte in range(256))
@@ -109,11 +109,11 @@ class DecodedBatch:
         self, records: records_pb2.Records, count: int, column: ValueColumn | None = None, size: int = 0
     ) -> None:
         self.count = count
-        #: The bytes of all records, without compression.
+        #: The uncompressed size of all records, in bytes.
         self.size = size
         self.header_column = HeaderColumn(records, count) if records.headers else None
         self._records = records
-        #: Where the values are, when ``records`` holds the other columns only.
+        #: The positions of the values, if ``records`` holds only the other columns.
         self._column = column
         self._values: list[bytes] | None = None
         self._keys: list[bytes] | None = None
@@ -263,7 +263,8 @@ class BatchCutter:
 
     def __init__(self, batch: DecodedBatch) -> None:
         make, whole = records_pb2.Records, batch._records
-        #: Values and keys as they are on the wire, and where those of each record begin.
+        #: The encoded columns of values and keys, each with the position at which every record's entry
+        #: begins.
         self._columns = [
             (make(values=batch.values).SerializeToString(), _starts(batch.values))
             if batch._column is None
@@ -272,7 +273,7 @@ class BatchCutter:
         if batch.has_keys:
             self._columns.append((make(keys=batch.keys).SerializeToString(), _starts(batch.keys)))
         self._base = make(base_timestamp_us=whole.base_timestamp_us).SerializeToString()
-        # A packed field is varints only: its tag, its length, and then one for each record.
+        # A packed field consists only of varints: its tag, its length, and one varint for each record.
         self._deltas = make(timestamp_deltas_us=whole.timestamp_deltas_us[:]).SerializeToString()
         ends = compress(range(1, len(self._deltas) + 1), self._deltas.translate(_ENDS_VARINT))
         self._delta_starts = array("I", ends)[1:]
@@ -355,8 +356,8 @@ def check_batch(
     _check_columns(records, count, column)
     if max_key_bytes is None:
         max_key_bytes = limits.max_key_bytes
-    # A column cannot hold an entry larger than all columns together: sizes
-    # are looked at one by one only where a limit could be exceeded.
+    # No entry is larger than the whole batch, so the entries are checked one by one only if the batch exceeds
+    # a limit.
     if size > max_key_bytes and records.keys:
         longest = max(map(len, records.keys[:]))
         if longest > max_key_bytes:
@@ -483,8 +484,8 @@ def _parse_records(
 
 
 def _decompress(payload: bytes, max_bytes: int) -> bytes:
-    # The size a frame claims decides what is allocated, so it is looked at
-    # first; a frame without one is decompressed into a bounded buffer.
+    # The size that a frame declares is checked first, because zstd allocates that much memory. A frame that
+    # declares no size is decompressed into a bounded buffer.
     try:
         claimed = zstandard.frame_content_size(payload)
         if claimed > max_bytes:

@@ -11,7 +11,7 @@ from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.common.identities import Action
 
-#: This grant makes an administrator.
+#: An identity with this grant is an administrator.
 ADMINISTER: tuple[Action, str] = ("manage", "*")
 
 
@@ -30,7 +30,7 @@ class Grants(Kind):
         before, wanted, revoked = map(self.pairs, (change.before, change.wanted, change.reset))
         for action, pattern in sorted(wanted - before):
             await bus.allow(change.keys[1], action, pattern)
-        # The brokers refuse to remove their last administrator, which must not keep the other grants.
+        # The admin grant is revoked last: brokers may refuse that, and the other grants must still go.
         for action, pattern in sorted(revoked, key=lambda pair: (pair == ADMINISTER, pair)):
             await bus.disallow(change.keys[1], action, pattern)
         return _table((before | wanted) - revoked)

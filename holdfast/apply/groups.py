@@ -20,7 +20,7 @@ from holdfast.settings.setting import Setting
 from holdfast.text.positions import is_relative
 from holdfast.text.shell import command
 
-#: This key says how to read a section. The cluster does not store it.
+#: This key only tells `apply` how to read a section. The cluster does not store the key.
 _HANDLER_OWNS = "handler_owns_omitted"
 
 
@@ -46,7 +46,7 @@ class Groups(Kind):
             old, revision = group.definition or old, group.revision
             if self._describe(group) not in (change.before, change.after):
                 raise errors.FailedPreconditionError("somebody has changed the group in the meantime")
-        # With None, the brokers choose a default that suits the other settings, but they keep a filter.
+        # For None, the brokers choose a suitable default. A filter needs its explicit default instead.
         cleared = {
             each.name: each.default if each.feature or each.unit.is_list else None
             for key, each in self.settings.items()
@@ -62,7 +62,7 @@ class Groups(Kind):
         return [(f"group:{change.keys[1]}", "manage"), *reads, *writes]
 
     def check(self, before: Table | None, wanted: Table) -> None:
-        # The settings of an implicit group are fixed only while it has members, which `review` finds out.
+        # An implicit group's settings can change while it has no members. `review` checks the members.
         super().check(None if self.why_omitted(before or {}) else before, wanted)
 
     async def spare(self, bus: Client, change: Change) -> str:
@@ -151,7 +151,7 @@ class Groups(Kind):
         definition = group.definition or GroupDefinition()
         table = self.describe(definition) | {"max_unacked": definition.max_unacked}
         if definition.max_unacked in (None, unacked_limits(definition)[0]):
-            del table["max_unacked"]  # Its default depends on the other settings.
+            del table["max_unacked"]  # The default depends on the other settings, so it is left out.
         if isinstance(definition.start, Cut):
             del table["start"]  # A cut means nothing to another cluster.
         return table | ({"implicit": True} if group.implicit or not group.definition else {})

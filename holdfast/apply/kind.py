@@ -14,7 +14,7 @@ from holdfast.settings.setting import Setting
 
 Entries = dict[Keys, Table]
 
-#: Without these keys, more records flow. A file that only omits one may not mean that.
+#: Removing one of these keys lets more records through, so a file that omits one may be a mistake.
 _WIDENING = {
     "where": "lets through the records that the filter has held back",
     "exclude": "lets through the records of the excluded topics",
@@ -52,7 +52,7 @@ class Kind(ABC):
 
     #: The keys that a new entry must have.
     required: tuple[str, ...] = ()
-    #: The way to get another value of a fixed setting.
+    #: The advice for a user who wants to change a setting that cannot be changed.
     remedy = ""
 
     def __init__(self, *settings: Setting) -> None:

@@ -43,7 +43,7 @@ class _Topics(Kind):
         return self.describe(await bus.change_topic(name, **arguments))
 
     def is_under_way(self, change: Change, present: Table | None) -> bool:
-        # The first change of any run makes the brokers create this topic.
+        # The brokers create the audit topic themselves, at the first change that any run makes.
         return change.before is None and change.keys == AUDIT_TRAIL
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
@@ -51,7 +51,7 @@ class _Topics(Kind):
 
     async def review(self, bus: Client, change: Change) -> list[str]:
         with suppress(errors.UnknownTopicError):
-            await bus.topic(change.keys[1])  # A topic that is hidden from the caller must not pass for new.
+            await bus.topic(change.keys[1])  # This raises if the caller may not see the topic.
         return []
 
 
@@ -134,7 +134,7 @@ class _Schedules(Kind):
 class _Quotas(Kind):
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         if named is not None and all(keys[0] != "quotas" for keys in named):
-            return {}  # The brokers would log a refused call.
+            return {}  # The call is skipped, because the brokers would log a refusal.
         return {
             ("quotas", each.identity, *(("topics", each.topic) if each.topic else ())): self.describe(each)
             for each in await bus.quotas()

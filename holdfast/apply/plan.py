@@ -25,7 +25,7 @@ from holdfast.apply.toml_text import Keys, dotted
 from holdfast.errors import FailedPreconditionError, HoldfastError, PermissionDeniedError, UnknownTopicError
 from holdfast.settings.units import Milliseconds
 
-#: Opens a client of an empty broker in memory that has the feature level of a cluster.
+#: This function opens a client of an empty in-memory broker with the given cluster's feature level.
 Scratch = Callable[[Client], AbstractAsyncContextManager[Client]]
 Refusals = dict[Keys, HoldfastError]
 
@@ -145,7 +145,7 @@ async def _survey(
     if not names:
         return *await _read(bus, named), []
     unchecked = []
-    with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants.
+    with suppress(FailedPreconditionError):  # Brokers that lack this call have no grants either.
         # The brokers would log a refused call, so the caller asks first.
         if not (await bus.check_access("", *ADMINISTER)).allowed:
             unchecked = [each for each in ("quotas", "grants") if all(keys[0] != each for keys in named)]
@@ -172,7 +172,7 @@ async def _fill(copy: Client, present: Entries) -> None:
     """Copy a set-up. What fails, such as the group of a deleted topic, matters only if a file changes it."""
     await _rehearse(copy, [Change(k, None, t) for k, t in present.items() if not KINDS[k[0]].why_omitted(t)])
     if any(keys[0] == "grants" for keys in present):
-        # This identity stands for the administrators in the brokers' settings, whom no call lists.
+        # This identity stands in for the admins in the brokers' settings, which no call can list.
         await copy.allow("the administrator of a rehearsal", *ADMINISTER)
 
 
@@ -203,7 +203,7 @@ def _ordered(entries: Entries) -> list[Keys]:
     """Sort entries by kind. A route comes after those that read its target, so that they miss no copy."""
     routes = {keys: table for keys, table in entries.items() if keys[0] == "routes"}
     ordered = [keys for keys in entries if keys not in routes]
-    # A new administrator must exist before the last one goes.
+    # Entries that grant administration come first, so that the cluster always has an administrator.
     ordered.sort(key=lambda keys: ADMINISTER not in GRANTS.pairs(entries[keys]))
     while routes:
         sources = {source for table in routes.values() for source in ROUTES.value(table, "topics")}
@@ -216,7 +216,7 @@ def _ordered(entries: Entries) -> list[Keys]:
 
 async def _authorise(bus: Client, change: Change) -> None:
     for resource, *actions in KINDS[change.keys[0]].needs(change):
-        with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants.
+        with suppress(FailedPreconditionError):  # Brokers that lack this call have no grants either.
             answers = [await bus.check_access("", action, resource.replace("?", "*")) for action in actions]
             if not any(answer.allowed for answer in answers):
                 raise PermissionDeniedError(answers[0].explanation)

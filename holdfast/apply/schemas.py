@@ -29,7 +29,8 @@ class Schemas(Kind):
     required = ("document",)
 
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
-        # Each schema costs a call to every broker. A schedule's record must fit its topic's schema.
+        # Reading a schema calls every broker, so only the named schemas are read. Schedules need all schemas,
+        # because a schedule's record must fit the schema of its topic.
         every = named is None or any(keys[0] == "schedules" for keys in named)
         topics = [
             each.name for each in await bus.topics() if every or ("schemas", each.name) in (named or ())
@@ -52,7 +53,8 @@ class Schemas(Kind):
         proposal, same = Proposal(self._schema(change)), latest
         while not proposal.describes(to_text(same.document)):
             if same.version == 1 or (earlier := await bus.schema(topic, same.version - 1)) is None:
-                await self._set(bus, change, dry_run=True)  # The copy would name wrong versions in a refusal.
+                # The real cluster does this check, because the copy numbers the versions differently.
+                await self._set(bus, change, dry_run=True)
                 return ""
             same = earlier
         if same is latest and (await self._set(bus, change, dry_run=True)).version > latest.version:
@@ -69,7 +71,7 @@ class Schemas(Kind):
     async def review(self, bus: Client, change: Change) -> list[str]:
         if change.before is None:
             return []
-        # The copy has only the latest version, under the number 1.
+        # The copy holds only the latest schema, as version 1, so its warnings name wrong versions.
         change.warnings = [each for each in change.warnings if not _NAMES_VERSION.search(each)]
         return list(filter(_NAMES_VERSION.search, (await self._set(bus, change, dry_run=True)).warnings))
 
@@ -79,7 +81,8 @@ class Schemas(Kind):
         if key == "file":
             return {"document": Json().format(read_schema(folder / self.value(table, key)))}
         if key == "type":
-            with redirect_stdout(sys.stderr):  # What a module prints would spoil the output of --json.
+            # A module that prints on import would spoil the output of --json.
+            with redirect_stdout(sys.stderr):
                 proposal = Proposal(import_object(self.value(table, key)))
             return {key: table[key], "document": Json().format(json.loads(proposal.text))}
         return {key: table[key]}
@@ -91,7 +94,7 @@ class Schemas(Kind):
         except errors.FailedPreconditionError as error:
             if error.metadata.get("field") != "schema":
                 raise
-            # The client's own advice is force, which would refuse the records of a newer deploy.
+            # The client's advice to use force is cut off, because force could break a newer deploy.
             conflict = str(error).rpartition(";")[0].replace("the new schema", "the file's schema")
             raise errors.FailedPreconditionError(
                 f"{conflict}. If the file is behind a deploy, bring it up to date (holdfast schema show "

@@ -39,7 +39,7 @@ def write_tables(tables: dict[Keys, Table]) -> str:
     lines = []
     for keys, table in tables.items():
         lines += [f"[{dotted(keys)}]", *(f"{key} = {write_value(each)}" for key, each in table.items()), ""]
-    # TOML allows some characters that a terminal would take for commands. Literal strings have none of them.
+    # Control characters are escaped, because a terminal would run them. Literal strings contain none.
     return "".join(c if c.isprintable() or c == "\n" else f"\\U{ord(c):08x}" for c in "\n".join(lines))
 
 

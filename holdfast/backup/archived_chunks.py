@@ -19,7 +19,7 @@ from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.port import Reader
 
-#: A search for copies reads the chunks of their originals too.
+#: Several chunks are cached, because a search for copies also reads the chunks of the originals.
 _CACHED_CHUNKS = 16
 
 
@@ -120,7 +120,7 @@ class ArchivedChunks:
     def _pack_local(self, r: Reader, chunk: ChunkRow) -> None:
         place = chunk.topic_id, chunk.partition
         first = partitions.index_at(r, *place, chunk.base_offset)
-        # Without these local batches, the state machine is about to refuse the operation.
+        # If the batches are not stored locally, the state machine will refuse the operation anyway.
         if first is not None and first.chunk is None and topics.read(r, chunk.topic_id) is not None:
             rows = rewrites.rows_between(r, *place, chunk.base_offset, chunk.next_offset)
             self.add(chunks.pack([replace(row, data=partitions.read_batch(r, row)) for row in rows]))

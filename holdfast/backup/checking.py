@@ -14,7 +14,7 @@ from holdfast.file_stores.layout import MARKER
 from holdfast.file_stores.port import Target
 from holdfast.storage import snapshot
 
-#: Called with the bytes read so far.
+#: A progress callback, which receives the number of bytes read so far.
 Report = Callable[[int], None]
 
 

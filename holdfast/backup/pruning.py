@@ -49,7 +49,7 @@ def prune(target: Target, keep_us: int, *, dry_run: bool = False) -> Pruned:
         FailedPreconditionError: a backup into the directory is running.
         StorageError: there is no backup, it is damaged, or the target refuses to delete.
     """
-    # Taking the lock creates the directory, so a place without a backup is refused first.
+    # Check that a backup exists before taking the lock, because the lock creates the directory.
     Catalog.existing(target, recent=True)
     with target.writing():
         catalog = Catalog.existing(target)

@@ -50,15 +50,15 @@ from holdfast.storage.directory_lock import holds_restore
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE, LmdbStore
 from holdfast.storage.port import Reader
 
-#: Changes of so many bytes are committed together.
+#: A restore commits its changes each time that they reach this many bytes.
 _COMMIT_BYTES = 8 << 20
-#: Address space for data that is so many times larger than its backup; brokers open it with their own.
+#: The restore's LMDB map is this many times as large as the backup. Brokers later set their own size.
 _EXPANSION = 64
 _TRIM_ROWS = 10_000
-#: Made by file systems in their root, which may be the data directory.
+#: File systems create these entries in their root folder, which may be the data directory.
 _NOT_DATA = frozenset(("lost+found",))
 
-#: Called with the log index that has been reached.
+#: A progress callback, which receives the log index that the restore has reached.
 Report = Callable[[int], None]
 
 
@@ -193,8 +193,8 @@ def restore(
         last = journal.read_meta(w).last_index
         # The new cluster continues the log's clock, even if its own wall clock is behind.
         journal.set_stamp(w, journal.Stamp(last, time_us))
-        # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
-        # the backup knows nothing. The time in seconds grows faster than terms do.
+        # Released clients ignore a term below the highest that they have seen, and an earlier restore may
+        # have used any term. The Unix time in seconds is always higher, because it grows faster than terms.
         begin_history(w, own, history, last, min_term=time_ns() // 1_000_000_000)
         store.commit()
     finally:

@@ -27,7 +27,7 @@ def index_at(catalog: Catalog, time: Time) -> int:
         if wanted > found.until_us:
             break
         index = found.first
-        # Few files hold the wanted time, so the others are not read.
+        # Only a few files can hold the wanted time, so the loop skips the other files.
         for segment in catalog.log():
             if segment.last <= index or segment.first > found.last or segment.first_time_us > wanted:
                 continue
@@ -36,7 +36,7 @@ def index_at(catalog: Catalog, time: Time) -> int:
                 continue
             # Times go back where an operator rewound the clock, so a later time does not end the search.
             for entry in read_log(catalog.target, [segment], index + 1, found.last):
-                # An entry without a time, such as a new leader's first, belongs to the entry before it.
+                # An entry without a time, such as a new leader's first entry, counts with the previous one.
                 continues = not entry.time_us and entry.log_index == index + 1
                 if continues or 0 < entry.time_us <= wanted:
                     index = entry.log_index

@@ -27,9 +27,9 @@ FORMAT = 1
 _POINTS = "points/"
 _ERASURES = "erasures/"
 
-#: If a target has more points, a backup reads only those since the last point with tables.
+#: If a target has more points than this, a backup reads only those since the last point with tables.
 _MANY = 200
-#: After so many points without tables, the next backup copies the tables.
+#: After this many points without tables, the next backup copies the tables.
 _MAX_WITHOUT_TABLES = 200
 #: Points without tables are kept this far apart, in microseconds.
 _APART_US = 3600 * 1_000_000
@@ -284,7 +284,8 @@ class Catalog:
         if self.discard(_name(known)):
             self.points.remove(known)
             return merged
-        # The earlier point stays. If each point named its files as well, points would grow without a bound.
+        # The earlier point could not be deleted. The new point names only its own files, or points would grow
+        # without a bound.
         self.put(point)
         return point
 

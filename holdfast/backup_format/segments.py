@@ -32,10 +32,11 @@ _LEVEL = 1
 _READ_BYTES = 1 << 20
 
 _ENTRY = struct.Struct(">QqI")
-#: As in ``storage/journal.py``: CRC-32C, term, kind. The CRC covers the command, then index, term and kind.
+#: The header of an entry holds its CRC-32C, term and kind, as in ``storage/journal.py``. The CRC covers the
+#: command, and then the index, the term and the kind.
 _HEADER = struct.Struct(">IQB")
 _SEAL = struct.Struct(">QQB")
-#: The kind of an entry that a vacuum has stripped. It holds batches, but it cannot be applied or compared.
+#: This kind marks an entry that a vacuum has stripped. It holds batches, but cannot be applied or compared.
 _STRIPPED = 5
 
 

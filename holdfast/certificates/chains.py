@@ -26,7 +26,7 @@ def trusted_until(
     """
     leaf = chain[0]
     intermediates = [each for each in chain[1:_MAX_CHAIN] if is_authority(each)]
-    # For each certificate that is reached, this holds the latest end of a path from the leaf to it.
+    # Maps each certificate reached so far to the time until which a chain from the leaf to it is valid.
     reached = {leaf: leaf.not_valid_after_utc}
     pending = [leaf]
     while pending:

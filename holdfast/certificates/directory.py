@@ -29,7 +29,7 @@ Kind = Literal["broker", "client"]
 
 _AUTHORITY, _BROKERS, _CLIENTS = "authority", "brokers", "clients"
 _AUTHORITY_KEY = "ca.key"
-#: Keeps keys out of a repository that the directory happens to be in.
+#: This file keeps the keys out of Git if the directory lies inside a repository.
 _PRIVATE = {".gitignore": b"*\n"}
 #: Matches the characters that a folder's name must escape. A leading dot would hide the folder.
 _UNFIT = re.compile(r"^\.|[/\\%]")

@@ -42,20 +42,20 @@ from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, topics_pb2
 from holdfast.v1.methods import EventBus, Topics
 
-#: Of one request, unless a single record is larger.
+#: A request holds at most this many bytes, unless a single record is larger.
 _REQUEST_BYTES = 2 << 20
-#: Readers are sent whole batches, which should not hold very many small records.
+#: A batch holds at most this many records, because brokers send only whole batches to readers.
 _BATCH_RECORDS = 4096
-#: Brokers take no more records with idempotency keys at a time.
+#: Brokers accept at most this many records with idempotency keys in one request.
 _KEYED_RECORDS = 1000
-#: After so long without an answer somebody else may lead, and it is asked who does.
+#: After this long without an answer, the appender checks whether another broker has become the leader.
 _SILENCE_SECONDS = 0.4
-#: Longer than any broker takes to answer, well or not.
+#: The timeout of one attempt. It is longer than any broker takes to answer or to report an error.
 _TRY_SECONDS = 15.0
-#: After Ctrl-C the answer to what has left is worth a moment: with it the count is exact.
+#: After Ctrl-C, the appender waits this long for the last answer, so that its count of records is exact.
 _LAST_ANSWER_SECONDS = 1.0
 
-#: Said of a record; the others of its request may be fine.
+#: These errors blame one record. The other records of the request may be valid.
 _REFUSALS = (InvalidArgumentError, UnknownPartitionError)
 
 
@@ -153,7 +153,7 @@ class Appender:
     async def _append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
         async with self._turn:
             if self.doubtful:
-                # Brokers would take new records under the same sequence numbers for a repeat, and drop them.
+                # New records would reuse the sequence numbers, and brokers would drop them as duplicates.
                 raise FailedPreconditionError("earlier records may or may not be stored; use a new Appender")
             await self._read_topic()
             acks: list[BatchAck] = []
@@ -258,7 +258,7 @@ class Appender:
             else:
                 request.producer_id = self._producer_id
                 batch.base_sequence = self._sequences.get(partition, 0)
-        # A broker that does not know idempotency keys would pass over them: its topics have no time for them.
+        # Old brokers silently ignore idempotency keys. Their topics are recognised by having no key TTL.
         if not request.producer_id and not self._key_seconds:
             raise FailedPreconditionError(idempotency_ttl_advice(self._topic))
         return request
@@ -318,12 +318,12 @@ class Appender:
                 uncertain = uncertain or is_uncertain(error)
             self._leader = None
             refused = isinstance(error, _REFUSALS) and not error.retriable
-            if not uncertain or refused:  # then no earlier try was taken, either
+            if not uncertain or refused:  # In both cases, no earlier attempt was stored either.
                 self.doubtful = 0
             if not error.retriable and not isinstance(error, InternalError):
                 raise error
             if uncertain and not request.producer_id:
-                # For so long after the first try a repeat is known as one.
+                # Brokers recognise a duplicate only within the key TTL after the first attempt.
                 until = min(until, began + self._key_seconds)
             delay = backoff.delay(error)
             if loop.time() + delay >= until:

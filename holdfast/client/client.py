@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from asyncio import _get_running_loop  # without an exception where there is none
+from asyncio import _get_running_loop  # This returns None instead of raising if no loop runs.
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import timedelta
@@ -103,11 +103,11 @@ class Client(
         self._effects = effects
         self._endpoints = snapshot(endpoints)
         self.options = options
-        #: ``clock.sleep`` and ``clock.now`` go by real time, and by virtual time under a ``TestBus``.
+        #: ``clock.sleep`` and ``clock.now`` use real time, or virtual time under a ``TestBus``.
         self.clock = Clock()
         self.lifespan: Callable[[Client], AbstractAsyncContextManager[object]] | None = None
         self._session: Session | None = None
-        #: The transactions of this second share these spans, which hold nothing without a tracer.
+        #: Without a tracer, all transactions of one second share one empty set of spans.
         self._untraced: tuple[int, TransactionSpans] | None = None
         self._subscriptions: set[Subscription | Membership] = set()
         self._host = HandlerHost(
@@ -408,7 +408,7 @@ class Client(
         else:
             credentials = self._connected.credentials
             shared = {each.address: each for each in self._connected.endpoints}
-        # A connection drops the brokers of another history, but a survey has to show them.
+        # The survey opens its own endpoints for brokers of another history, which the connection drops.
         own: dict[str, Endpoint] = {}
 
         def endpoint(address: str) -> Endpoint:

@@ -13,8 +13,8 @@ import grpc
 from holdfast.errors import InvalidArgumentError
 from holdfast.records import Compression
 
-#: Batches of one producer and partition a broker remembers: a retry of an
-#: older one could not be told from a new one, so no more may be in flight.
+#: A broker remembers this many batches of each producer and partition. No more may be in flight, because the
+#: broker would take the retry of an older batch for a new batch.
 REMEMBERED_BATCHES = 8
 
 _MAX_BATCH_BYTES = 4 << 20
@@ -28,15 +28,15 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     # This fixed window for each call is the size at which the probes would begin.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 4 << 20),
-    # Brokers allow pings at this pace. They find a peer that is gone without
-    # a word: a frozen process, a network that swallows packets. The last is
-    # of pings that gRPC sends by itself, and waits for before it sends these.
+    # Pings detect a broker that has gone silent, such as a frozen process or a network that drops packets.
+    # Brokers allow this rate. `ping_timeout_ms` applies to gRPC's own pings, which must end before gRPC sends
+    # a keepalive ping.
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.ping_timeout_ms", 10_000),
     ("grpc.http2.max_pings_without_data", 0),
-    # A broker comes back within milliseconds or not for long; gRPC's own
-    # pace (a second at first, two minutes in the end) is for the internet.
+    # A broker is often back within milliseconds. gRPC's default backoff, from one second to two minutes, is
+    # meant for the internet.
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 500),
     # Despite its name this is the timeout of one attempt to connect. TCP, TLS and HTTP/2 need up to four
@@ -44,11 +44,11 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.enable_retries", 0),
     ("grpc.enable_http_proxy", 0),
-    # A broker that comes back under another address is found within a second, not within gRPC's thirty.
+    # The client finds a broker's new IP address within a second, instead of gRPC's default of 30 seconds.
     ("grpc.dns_min_time_between_resolutions_ms", 1000),
     # Clients of one process must not share the state of failed connections.
     ("grpc.use_local_subchannel_pool", 1),
-    # Statistics for a debugging service that nobody serves here: a few percent of a bare round trip.
+    # Holdfast does not serve gRPC's debugging statistics, which would cost a few percent of a round trip.
     ("grpc.enable_channelz", 0),
 )
 
@@ -99,11 +99,11 @@ class ClientOptions:
     """
 
     linger_ms: float = 3.0
-    # While disks flush, large batches keep more under way: with 256 KiB, records of 1 KiB are published at
-    # two thirds of the speed. More than 1 MiB gains nothing.
+    # Large batches keep more data in flight while disks flush. With 256 KiB, records of 1 KiB are published
+    # at two thirds of the speed. More than 1 MiB gains nothing.
     batch_bytes: int = 1 << 20
-    # With 3, calls queue at high rates and the slowest hundredth takes three times as long. With 8, 6 % more
-    # records are published a second, and the usual one takes nearly twice as long.
+    # With 3, calls queue up at high rates and the 99th percentile of latency triples. With 8, throughput
+    # rises by 6%, but the median latency nearly doubles.
     max_in_flight: int = 5
     max_buffered_bytes: int = 64 << 20
     delivery_timeout: float = 30.0

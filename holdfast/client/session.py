@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 import threading
-from asyncio import _get_running_loop  # without an exception where there is none
+from asyncio import _get_running_loop  # This returns None instead of raising if no loop runs.
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 
@@ -105,7 +105,7 @@ class Session:
                 await self._all([subscription.close() for subscription in list(self.subscriptions)])
                 await self._all([self.keyed.close(), self.producers.close()])
         except GeneratorExit:
-            # The event loop was dropped, and its coroutines with it: nothing can be awaited any more.
+            # The event loop was dropped together with its coroutines, so nothing can be awaited any more.
             loop_lives = False
             raise
         finally:

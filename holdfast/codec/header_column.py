@@ -15,10 +15,10 @@ from holdfast.codec.wire_format import varint
 from holdfast.errors import MalformedBatchError
 from holdfast.v1 import header_views_pb2, records_pb2
 
-#: Headers of one record: names may repeat, order is kept.
+#: The headers of one record. Names may repeat, and the order is kept.
 Headers = Sequence[tuple[str, bytes]]
 
-#: Fewer entries, and those of less than one record in so many, are read faster one by one.
+#: Headers are read one by one if fewer than this many records have any, or less than one record in this many.
 _MANY = 8
 
 _pair = attrgetter("name", "value")
@@ -62,11 +62,11 @@ class HeaderColumn:
         return column
 
     def _decode_distinct(self, places: dict[bytes, int]) -> list[Headers]:
-        # Slices: a loop over a repeated field ends with an exception, which costs more than a header.
+        # Slices are used, because a loop over a repeated field ends with a costly exception.
         entries = self._records.headers
         if len(places) >= _MANY and len(entries[0].headers) == 1 and b"" not in places:
             joined = records_pb2.RecordHeaders.FromString(b"".join(places)).headers
-            if len(joined) == len(places):  # each has one
+            if len(joined) == len(places):  # Each entry has exactly one header.
                 return list(zip(map(_pair, joined[:])))
         distinct = entries[:] if len(places) == len(entries) else [entries[at] for at in places.values()]
         return [tuple(map(_pair, entry.headers[:])) for entry in distinct]
@@ -123,7 +123,7 @@ def _encode_run(parts: list[bytes], first: int, end: int, headers: Headers) -> N
         return
     while first < end:
         numbers = _indexes()[first:end] or [_encode_index(first)]
-        # Equally long numbers make equally long entries.
+        # Only indexes of one encoded length are taken, so that all entries have the same length.
         length = len(numbers[0])
         if len(numbers[-1]) != length:
             numbers = [number for number in numbers if len(number) == length]

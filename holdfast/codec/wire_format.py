@@ -13,11 +13,11 @@ from typing import Protocol
 
 import msgspec
 
-#: Tag of ``Records.values``, the first field of an entry in that column.
+#: The protobuf tag of ``Records.values``, with which each entry of that column begins.
 _VALUE = 0x0A
 
-#: Values of different sizes are located by hand from this average size in bytes. Protobuf parses smaller
-#: values faster, despite its copies.
+#: If values of different sizes average at least this many bytes, this module locates them itself. Protobuf
+#: parses smaller values faster, despite its copies.
 _HOP_BYTES = 4096
 
 #: A varint of 64 bits takes at most this many bytes.
@@ -201,8 +201,8 @@ def find_values(data: bytes, count: int) -> ValueColumn | None:
         size, first = read_varint(data, 1)
         stride = first + size
         end = stride * count
-        # Values of equal size have equal heads at equal distances, so one strided slice checks one byte of
-        # all heads at once.
+        # Values of equal size have identical prefixes (tag and length) at equal distances, so one strided
+        # slice checks one byte of every prefix.
         if end <= len(data) and all(
             data[place:end:stride] == data[place : place + 1] * count for place in range(first)
         ):

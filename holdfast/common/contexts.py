@@ -148,7 +148,8 @@ class ContextFile:
         assert self.path is not None
         targets = {name: _to_json(target) for name, target in sorted(contexts.targets.items())}
         text = json.dumps({"current": contexts.current, "contexts": targets}, indent=2)
-        place = self.path.resolve()  # The file may be a link, which must stay one.
+        # If the file is a symbolic link, its target is replaced and the link stays.
+        place = self.path.resolve()
         number, staged = tempfile.mkstemp(prefix=".contexts-", dir=place.parent)  # The mode is 0600.
         inherit_owner(Path(staged))
         try:

@@ -58,7 +58,7 @@ def check_token(token: str, what: str) -> str:
     Raises:
         ConfigurationError: the text is no token. The message does not show the text.
     """
-    # Error reporters that show local variables hide a variable named "token".
+    # The variable must be named "token", because error reporters hide the value of such a variable.
     token = token.strip()
     if not token:
         raise ConfigurationError(f"{what} is empty")

@@ -50,7 +50,7 @@ TENANTS = Feature(3, "fair_by needs", "fair_by")
 APPLIED_REPORTS = Feature(4, "a follower's reports of its applied index need")
 CLOCK_REWINDS = Feature(4, "rewinding the clock needs")
 COMPACTION = Feature(4, "compaction needs", "limits.compact_after_ms", (0,))
-#: Below this level, a partition does not store on which side of a cut its removed batches lay.
+#: Below this level, a partition does not store whether its removed batches lay before or after a cut.
 CUTS = Feature(4, "cuts need")
 DELAYS = Feature(4, "delayed records need")
 ERASE = Feature(4, "erasing needs")
@@ -68,7 +68,7 @@ STRIPPED_ENTRIES = Feature(4, "stripping log entries in a vacuum needs")
 
 ARCHIVE = Feature(5, "the archive needs")
 BOOKMARKS = Feature(5, "merged replays that follow or resume need")
-#: A group stores events, such as a changed filter, after which a settled record was not necessarily handled.
+#: A group records events, such as a change of its filter, that can settle a record without handling it.
 CAVEATS = Feature(5, "caveats about settled records need")
 FILTER_LETTERS = Feature(5, "dead letters of filters need", "on_filter_error", (False,))
 LINEAGE = Feature(5, "remembering where records were copied needs")
@@ -76,7 +76,7 @@ LINEAGE = Feature(5, "remembering where records were copied needs")
 MEASURING = Feature(5, "measuring log entries needs")
 MISSED = Feature(5, "counts of missed records need")
 OPERATOR_ACTIONS = Feature(5, "actions on a stuck record need")
-#: No broker that knows this level leads alone as one of two voters.
+#: From this level on, one of two voters can never lead alone.
 PLAIN_MAJORITIES = Feature(5, "decisions by a plain majority need")
 #: Every broker follows the rules of ``holdfast.common.redrives``.
 REDRIVES = Feature(5, "uniform rules for redriven copies need")
@@ -92,14 +92,14 @@ TRACEBACKS = Feature(5, "stored tracebacks need")
 #: Trims, topic deletions and named replays store which records a reader has missed.
 WINDOWS = Feature(5, "complete windows need")
 
-#: A deleted topic leaves a row by which a reader from an earlier cut is warned.
+#: A deleted topic leaves a row behind, so that a reader that starts at an earlier cut gets a warning.
 DELETED_NAMES = Feature(6, "warnings of deleted topics need")
-#: A transaction's result names the new floors, so the leader needs no second entry to learn them.
+#: A transaction's result includes the groups' new floors, which saves the leader a second log entry.
 FLOORS = Feature(6, "floors in the results of transactions need")
 LOSSES = Feature(6, "giving up archived records needs")
 SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")
 TWINS = Feature(6, "telling copies of a cluster apart needs")
-#: Keys and producers have wide limits, and a shorter window also applies to stored keys.
+#: The limits on keys and producers are higher, and a shortened key window also applies to stored keys.
 WIDE_LIMITS = Feature(6, "wide limits of keys and producers need")
 
 BLAME = Feature(7, "charging a crash only to a record that ran alone needs")
@@ -114,7 +114,7 @@ STORED_TOPICS = Feature(7, "storing the topics of members needs")
 #: A leader's first entry holds a random id, by which two versions of one log are told apart.
 LEADERSHIPS = Feature(7, "noticing old snapshots needs")
 
-#: A flow stores which records were lost, and a suspect stores with how many others it may run.
+#: A group stores which records a dead member held, and how many other records may run beside a suspect.
 NARROWING = Feature(8, "checking several suspects at once needs")
 POSTPONING = Feature(8, "telling a postponed record from a failed one needs")
 GROUP_RATES = Feature(8, "a rate limit for a whole group needs")

@@ -1,6 +1,6 @@
 """Names the checks that a broker offers through the standard gRPC health service."""
 
-#: No thread is stuck. The check passes without a leader, because a restart brings no majority back.
+#: This check passes if no thread is stuck. It needs no leader, because a restart restores no majority.
 LIVENESS = "liveness"
-#: The broker votes, has caught up and has found the other voters, so that another broker may be stopped.
+#: This check passes if the broker votes, has caught up and reaches the other voters. Then another may stop.
 READINESS = "readiness"

@@ -7,7 +7,7 @@ from typing import Literal
 
 from holdfast.errors import InvalidArgumentError
 
-#: What a grant can allow an identity.
+#: The actions that a grant can allow.
 Action = Literal["publish", "consume", "manage"]
 #: The identity of a caller without certificate and token.
 ANONYMOUS = "anonymous"

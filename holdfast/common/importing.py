@@ -27,7 +27,7 @@ def import_object(reference: str) -> Any:
     except Exception as error:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             raise ValueError(f"no module {name!r} is installed or in the current folder") from None
-        traceback.print_exc()  # The fault is in the user's code, so the user needs its place.
+        traceback.print_exc()  # The fault is in the user's code, so the user needs the traceback.
         raise ValueError(f"importing {name!r} failed: {error!r}") from error
     try:
         return attrgetter(attribute)(module)

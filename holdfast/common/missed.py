@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from holdfast.v1 import groups_pb2
 
-#: A loss is reported to new workers, and as a finding, for one day.
+#: For one day after a loss, new workers are warned of it and ``doctor`` reports it.
 _RECENT_US = 24 * 3600 * 1_000_000
 
 

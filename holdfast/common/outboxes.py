@@ -1,4 +1,4 @@
 """Names what relays, brokers and `doctor` share about the reports of an outbox."""
 
-#: A report under this name stands for the topics to which the relay may not publish, such as misspelt ones.
+#: A relay reports under this name all topics to which it may not publish, such as misspelt ones.
 FORBIDDEN_TOPICS = "*"

@@ -53,5 +53,5 @@ def inherit_owner(
             else:
                 logger.warning("%s keeps its owner, because it is a hard link", path)
     except OSError as error:
-        # Besides links, a container or a network file system can keep root from changing an owner.
+        # This fails for a link, and where a container or a network file system restricts root.
         logger.warning("%s keeps its owner, which cannot be changed: %s", path, error.strerror)

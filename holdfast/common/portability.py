@@ -59,7 +59,7 @@ def exclusive_lock(descriptor: int, *, wait: bool) -> Iterator[None]:
         try:
             yield
         finally:
-            # Closing the file releases the lock only after an unspecified time.
+            # Unlock explicitly, because Windows may release the lock only some time after the file is closed.
             msvcrt.locking(descriptor, msvcrt.LK_UNLCK, 1)
     else:
         try:

@@ -9,7 +9,7 @@ from holdfast.errors import GroupConflictError
 
 _T = TypeVar("_T")
 
-#: Each lost race means that another writer has succeeded, so this many writers can run at once.
+#: A writer loses a race only if another succeeds, so this many attempts suffice for this many writers.
 _MAX_WRITERS = 100
 
 

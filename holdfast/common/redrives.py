@@ -26,7 +26,7 @@ from holdfast.headers import (
 )
 from holdfast.records import DecodedBatch, Headers
 
-#: Uncompressed bytes that lack this mark hold no copy.
+#: If an uncompressed batch does not contain these bytes, it holds no redriven copy.
 MARK = REDRIVE.encode()
 
 
@@ -43,7 +43,7 @@ def is_for(
     group = addressee(topic, headers)
     if group is None:
         return True
-    # Release 0.4 let a copy compact its original away, so an old copy may be the key's only record.
+    # In release 0.4, a copy could replace its original in compaction, so it may be its key's only record.
     if compacted and REDRIVE_KEEPS_KEY not in dict(headers):
         return True
     return group == reader and not rereads

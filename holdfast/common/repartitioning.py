@@ -13,7 +13,7 @@ from datetime import datetime
 from holdfast.headers import route_origin
 
 _NAME = re.compile(r"repartition\.(?P<topic>.+)\.(?P<second>\d{1,12})")
-#: The rest of a topic's name is left out, so that the route's name stays within its limit.
+#: Only this many characters of a topic's name are used, so that the route's name stays within its limit.
 _MAX_TOPIC = 200
 
 

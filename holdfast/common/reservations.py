@@ -1,4 +1,4 @@
 """Defines which publish requests need a reservation. The client and the brokers share this leaf module."""
 
-#: A smaller request costs a broker little more to receive than a reservation does.
+#: Only larger requests need a reservation. A smaller one costs a broker hardly more than the reservation.
 LARGE_BYTES = 128 << 10

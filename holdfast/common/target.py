@@ -9,7 +9,7 @@ from typing import Any
 
 from holdfast.common.local_addresses import LOCAL
 
-#: By convention, a broker's TLS ports for tokens and for certificates lie this far above its plain port.
+#: By convention, a broker's TLS ports for tokens and for certificates are its plain port plus these numbers.
 TOKEN_PORT, CERTIFICATE_PORT = 2, 3
 
 FileName = str | os.PathLike[str]

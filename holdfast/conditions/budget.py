@@ -22,7 +22,7 @@ _T = TypeVar("_T")
 
 #: All users of a budget together do this much work in one turn, which takes a few milliseconds.
 TURN_WORK = 15_000
-#: With a large value, each character of an expression costs one more unit for this many bytes.
+#: For each this many bytes of a value, every character of an expression costs one more unit of work.
 _BYTES_PER_WORK = 16 << 10
 #: The cost of raising an error and formatting its message.
 _ERROR_WORK = 30

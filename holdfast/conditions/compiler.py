@@ -28,7 +28,7 @@ _BINARY: Mapping[str, Callable[[Any, Any], bool]] = {
     ">=": values.ordering(">=", operator.ge),
     "has": values.has_field,
 }
-#: The time of these operators grows with their operands, so they count their steps.
+#: These operators take longer with larger operands, so they count their steps.
 _COUNTED: Mapping[str, Callable[[Any, Any, Spend], bool]] = {
     "==": values.equal,
     "!=": lambda left, right, spend: not values.equal(left, right, spend),

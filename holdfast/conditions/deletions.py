@@ -13,7 +13,7 @@ from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
 from holdfast.headers import ERASED
 
-#: The headers of the tombstone that an erase appends.
+#: The headers of the tombstone that an erasure appends.
 ERASE_HEADERS = ((ERASED, b""),)
 
 #: Clients of all releases begin an error with this text if the handler's payload type does not fit the value.

@@ -21,7 +21,7 @@ _T = TypeVar("_T")
 
 #: An error shows this many characters on each side of a mistake.
 _CONTEXT = 36
-#: An expression of one comparison has about this length and work. Each further character costs one more unit.
+#: A single comparison has about this length and costs this much work. Each further character costs one unit.
 _SHORT_LENGTH, _SHORT_WORK = 32, 6
 
 

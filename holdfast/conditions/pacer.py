@@ -34,7 +34,7 @@ class Pacer(Budget):
 
     def __init__(self) -> None:
         super().__init__()
-        #: The turns so far that have used the whole budget.
+        #: The number of turns that have used up the whole budget.
         self.spent_turns = 0
         self._waiting: dict[asyncio.Event, None] = {}
         self._is_planned = False
@@ -103,8 +103,8 @@ class Pacer(Budget):
             asyncio.get_running_loop().call_soon(self._end_turn)
 
     def _end_turn(self) -> None:
-        # Decoding a large value cannot be interrupted. Without a pause here, another request, which needs
-        # several passes of the event loop, would wait for one such value in each pass.
+        # Pause after a large value, whose decoding cannot be interrupted. Otherwise another request, which
+        # needs several passes of the event loop, would wait for one large value in each pass.
         loop, excess = asyncio.get_running_loop(), -self.left - _FREE_OVERDRAFT
         if excess > 0:
             loop.call_later(min(excess * _REST_PER_WORK_S, _MAX_REST_S), self._begin_turn)

@@ -18,8 +18,8 @@ MAX_STEPS = 1_000_000
 
 #: Decoding JSON costs one unit of work for this many bytes, and one for each field of the outermost map.
 _JSON_BYTES_PER_WORK = 256
-#: In a value that is longer than this, or has lists or inner maps, one unit pays for fewer bytes, and each
-#: list and map costs one more unit.
+#: JSON costs more work if it is longer than this, or if it has lists or nested maps: a unit then covers fewer
+#: bytes, and each list and map costs one more unit.
 _LARGE_JSON = 2_048
 _NESTED_BYTES_PER_WORK = 48
 #: The standard library's decoder costs this many times as much.
@@ -115,7 +115,7 @@ class Subject:
     def _decode(self) -> Any:
         text = self.value.removeprefix(BOM_UTF8)
         work = len(text) // _JSON_BYTES_PER_WORK
-        # Searching is much faster than counting.
+        # Lists and maps are counted only if a search finds one, because searching is much faster.
         if len(text) > _LARGE_JSON or _LIST in text or text.rfind(_MAP) > 0:
             work = len(text) // _NESTED_BYTES_PER_WORK + text.count(_LIST) + text.count(_MAP)
         try:

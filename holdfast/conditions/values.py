@@ -15,13 +15,13 @@ from holdfast.text.plain_text import plain
 
 INT_MIN, INT_MAX = -(1 << 63), (1 << 63) - 1
 
-#: Beginning to compare two lists or maps is this much work, also if they are empty.
+#: Comparing two lists or maps costs at least this much work, even if they are empty.
 _CONTAINER_WORK = 4
 #: A search in a string costs one step for this many characters.
 _CHARACTERS_PER_STEP = 64
-#: In a short string, Python's search may compare most of the wanted part at every position.
+#: Below these lengths of text and substring, Python may use a search whose cost is their product.
 _SHORT_TEXT, _SHORT_PART = 30_000, 128
-#: A longer string is no number, so that a conversion takes little time whatever a record holds.
+#: A longer string is not converted to a number, so that no record can make a conversion slow.
 _MAX_NUMBER_LENGTH = 400
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -45,7 +45,7 @@ class EvaluationError(Exception):
     """
 
     def __str__(self) -> str:
-        # The message quotes the user's expression, and is written to logs.
+        # The message is escaped, because it quotes the user's expression and is written to logs.
         return plain(super().__str__())
 
 
@@ -236,7 +236,7 @@ def _of_strings(name: str, method: Callable[[str, str], bool]) -> Callable[[Any,
     return call
 
 
-#: These are called as ``size(x)``.
+#: An expression calls these functions as ``size(x)``.
 FUNCTIONS: Mapping[str, Callable[[Any], Any]] = {
     "size": _size,
     "int": _to_int,
@@ -244,7 +244,7 @@ FUNCTIONS: Mapping[str, Callable[[Any], Any]] = {
     "string": _to_string,
 }
 
-#: These are called as ``s.contains(t)``.
+#: An expression calls these methods as ``s.contains(t)``.
 METHODS: Mapping[str, Callable[[Any, Any, Spend], bool]] = {
     "startsWith": _of_strings("startsWith", str.startswith),
     "endsWith": _of_strings("endsWith", str.endswith),

@@ -42,7 +42,7 @@ def check_transaction(connection: Sync) -> None:
     """
     if _status_is_open(connection):
         with connection.pipeline():
-            pass  # entering it again waits for what is under way
+            pass  # Entering the pipeline again waits for the statements that are in flight.
     _check_status(connection)
 
 

@@ -95,6 +95,6 @@ def check_transaction(connection: Connection) -> None:
     """
     raw = connection.connection.dbapi_connection
     by_itself = raw is not None and connection.dialect.detect_autocommit_setting(raw)
-    # With SQLite's driver told not to begin transactions, an event of the engine's may have begun one.
+    # SQLite's driver may be in autocommit mode while an event handler of the engine has begun a transaction.
     if by_itself and not getattr(connection.connection.driver_connection, "in_transaction", False):
         raise no_transaction("use an engine or session without isolation_level='AUTOCOMMIT'")

@@ -10,10 +10,10 @@ from typing import Any, TypeVar
 
 from holdfast.database.errors import no_connection, no_transaction
 
-#: Connections before Python 3.12 have no ``autocommit``; later ones have this value unless told otherwise.
+#: The default of ``Connection.autocommit``. Before Python 3.12, connections lack the attribute.
 _LEGACY = -1
 
-#: SQLite lets a transaction wait for a writer only as long as it has read nothing.
+#: In SQLite, a transaction that has already read cannot wait for another writer. This text explains that.
 _READ_BEFORE = (
     "this transaction had read before, so it cannot wait for another one that writes or has written: "
     "call this before reading, or start the transaction with BEGIN IMMEDIATE"
@@ -77,7 +77,7 @@ def explained(work: Callable[[], _T], timeout_ms: Callable[[], int]) -> _T:
         return work()
     except Exception as error:
         waited = time.monotonic() - began
-        cause = getattr(error, "orig", error)  # SQLAlchemy wraps it
+        cause = getattr(error, "orig", error)  # SQLAlchemy wraps the driver's error.
         busy = (
             isinstance(cause, sqlite3.OperationalError)
             and cause.sqlite_errorcode & 0xFF == sqlite3.SQLITE_BUSY

@@ -15,9 +15,9 @@ from typing import Any
 from holdfast.errors import ConfigurationError, StorageError
 from holdfast.file_stores.port import Target
 
-#: The library retries after 5xx answers, timeouts and broken connections. Only its message says that it did,
-#: or that a connection failed in the middle of an answer. S3 reports a stalled or cut upload and a concurrent
-#: change with a 4xx status, which the library does not retry.
+#: Matches the messages of transient errors, which have no type of their own: those that the library has
+#: retried (5xx, timeouts, broken connections), answers that were cut off, and the 4xx errors by which S3
+#: reports a stalled or cut upload or a concurrent change.
 _TRANSIENT = re.compile(
     r"after \d+ retries|HTTP error: (?!builder error)"
     r"|<Code>(RequestTimeout|IncompleteBody|OperationAborted|ConditionalRequestConflict)</Code>"
@@ -51,16 +51,16 @@ class ObjectStore(Target):
             raise ConfigurationError(f"{self} needs another package: pip install obstore") from None
         self._obstore = obstore
         self._has_conditions = True
-        # Some of its errors are Python's own.
+        # The library also raises Python's built-in errors.
         self._errors = (BaseError, OSError)
         try:
             self._store: Any = from_url(url)
             if isinstance(self._store, S3Store):
-                # Some stores lack the bulk call, and their 404 would pass for an object that is already gone.
+                # Some stores answer a bulk delete with 404, which would look like an object that is gone.
                 self._store = S3Store.from_url(url, disable_bulk_delete=True)
         except (BaseError, ValueError) as error:
             raise ConfigurationError(f"{self} names no object store: {_brief(error)}") from None
-        # Google gives every object a version, also in a bucket that keeps no old ones.
+        # Google's versions prove nothing, because every object has one, even in a bucket without versioning.
         self._tells_versions = not isinstance(self._store, GCSStore)
 
     def __str__(self) -> str:
@@ -90,7 +90,7 @@ class ObjectStore(Target):
 
     def create(self, name: str, data: bytes) -> bool:
         with self._request("write", name):
-            # Some stores ignore the condition of a write, and some refuse it.
+            # Check for the object first, because some stores ignore or refuse a conditional write.
             with suppress(FileNotFoundError):
                 self._obstore.head(self._store, name)
                 return False
@@ -122,7 +122,7 @@ class ObjectStore(Target):
             try:
                 self._obstore.delete(self._store, name)
             except FileNotFoundError:
-                # Some stores answer 404 if the object is gone, and some gateways if they lack the call.
+                # A 404 can also mean that a gateway lacks the call, so check that the object is really gone.
                 with suppress(FileNotFoundError):
                     self._obstore.head(self._store, name)
                     raise OSError("the store answers 404, but keeps the object") from None
@@ -147,7 +147,7 @@ class ObjectStore(Target):
         except self._errors as error:
             raise self._failure(what, name, error) from _safe_cause(error)
         except BaseException as error:
-            # The class of a panic in Rust cannot be imported, and is no ``Exception``.
+            # A Rust panic is recognised by name, because its class cannot be imported and is no Exception.
             if type(error).__name__ != "PanicException":
                 raise
             raise self._failure(what, name, ValueError(_explain_panic(error))) from None

@@ -9,7 +9,7 @@ from typing import Protocol
 class Target(Protocol):
     """Holds files by name. Several threads may use it at once, but only one may write a given file."""
 
-    #: An answer has shown that the store keeps old versions, so ``delete`` removes no bytes.
+    #: This becomes True once the store shows that it keeps old versions, so that ``delete`` frees no bytes.
     keeps_versions: bool = False
 
     def read(self, name: str) -> bytes:

@@ -132,7 +132,7 @@ class Directory(Target):
         for folder in reversed(Path(name).parents[:-1]):
             inherit_owner(self._path / folder, within=self._path)
         try:
-            # The unfinished file locks the name, because some shared file systems have no hard links.
+            # The temporary file serves as the lock, because some shared file systems have no hard links.
             with open(unfinished, "xb" if if_absent else "wb", opener=_private) as file:
                 inherit_owner(unfinished, within=self._path)
                 file.write(data)
@@ -175,7 +175,7 @@ class Directory(Target):
             return
         except OSError as error:
             raise self._failure("delete", name, error) from error
-        # An archive has a folder for each topic that ever existed. Only an empty folder can be removed.
+        # Remove empty folders, or an archive would keep a folder for each topic that ever existed.
         with suppress(OSError):
             for folder in Path(name).parents[:-2]:
                 (self._path / folder).rmdir()
@@ -200,7 +200,7 @@ class Directory(Target):
             except OSError as error:
                 if error.errno not in (errno.ENOTSUP, errno.ENOLCK, errno.ENOSYS):
                     raise self._failure("lock", _LOCK, error) from error
-                # Without locks two backups at once keep some files twice, and harm nothing.
+                # Without a lock, two concurrent backups may store some files twice, which is harmless.
                 yield False
                 return
             yield True

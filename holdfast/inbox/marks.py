@@ -36,13 +36,13 @@ from holdfast.text.places import format_place
 
 logger = logging.getLogger(__name__)
 
-#: The table, unless another name is given.
+#: The default name of the inbox's table.
 TABLE = "holdfast_inbox"
-#: Seconds a mark below the group's offset is kept: a dead letter may be redriven that was handled after all.
+#: Marks below the group's offset are kept this many seconds, in case a handled record is redriven later.
 KEEP = 86_400.0
 
 _MAX_CONSUMER = 249
-#: A crash usually repeats fewer records than this. Each further warning takes ten times as many.
+#: The inbox warns after this many skips, which a crash rarely causes, and again at ten times as many.
 _MANY_SKIPS = 100
 #: The clocks of a worker and a broker may differ by this many seconds when a record's age is judged.
 _CLOCK_MARGIN = 600.0
@@ -133,7 +133,7 @@ class Marks:
         mistake, command = "seek forward", f"{seek} --to {forward}"
         if record.replay:
             mistake, command = "cancel the replay", f"holdfast group replay cancel {record.replay}"
-        # Dead letters and the worker's own log keep only 200 bytes, which end before the commands.
+        # The first 200 bytes must make sense alone, because dead letters and the worker's log keep no more.
         error = MarkExpiredError(
             f"the inbox has pruned this far (keep={self.keep:g}), so a redrive may repeat an effect. "
             f"After a mistake, {mistake}; to rebuild, delete the inbox's rows. "

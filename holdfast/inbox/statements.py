@@ -12,11 +12,11 @@ _T = TypeVar("_T")
 #: query selects, or the number of rows that any other statement changes.
 Steps: TypeAlias = Generator[tuple[str, Mapping[str, Any]], Any, _T]
 
-#: Guards the making of the table.
+#: The id of the advisory lock that is held while the table is created.
 _LOCK = 0x686F6C64666173
 
-# The time of append tells records of one offset apart: that of a topic made anew, and that of the one
-# before, whose dead letters may yet be redriven.
+# The append time is part of the key, because a topic that was created again reuses offsets, while dead
+# letters of the old topic may still be redriven.
 _CREATE = """
 CREATE TABLE IF NOT EXISTS {table} (
     consumer text NOT NULL,
@@ -41,9 +41,9 @@ CAST(:consumer AS text), CAST(:topic AS text), CAST(:part AS integer), CAST(:off
 CAST(:append_us AS bigint), {now}
 """
 
-# The conflict alone would miss a mark that a concurrent prune deletes. One snapshot shows either the mark or
-# the horizon that replaced it. At SERIALIZABLE, these reads would conflict with the inserts of unrelated
-# records, so a record that is too young to have lost its mark does without them.
+# ON CONFLICT alone would miss a mark that a concurrent prune deletes, so the statement also reads. Its
+# snapshot shows either the mark or the horizon that replaced the mark. At SERIALIZABLE, the reads would
+# conflict with unrelated inserts, so they are skipped for a record that is too young to be pruned.
 _BEGIN = f"""
 {_INSERT} SELECT {_NEW_MARK}
 WHERE CASE WHEN :is_young AND {{is_serializable}} THEN 1 = 1 ELSE
@@ -53,7 +53,7 @@ END
 """
 _MARK_ORIGIN = f"{_INSERT} VALUES ({_NEW_MARK}) {_UNLESS_THERE}"
 _REFUSING = f"SELECT max(off) FROM {_COVERING} AND NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK})"
-# The original's time of append is not known, so `append_us` is a lower bound. A negative result is a horizon.
+# The original's append time is unknown, so `append_us` is a lower bound. A negative result means a horizon.
 # With OR in place of UNION ALL, both databases would read all marks of the topic.
 _OF_ORIGINAL = f"""SELECT max(part) FROM (
     SELECT part FROM {{table}}
@@ -67,7 +67,7 @@ _ADD_HORIZON = f"""
 {_INSERT} SELECT consumer, topic, -1 - part, max(off), max(append_us), {{now}}
 FROM {{table}} WHERE {_OLD} GROUP BY consumer, topic, part {_UNLESS_THERE}
 """
-# A topic that was made anew has lower offsets and later times, so a partition can need several horizons.
+# A partition can need several horizons, because a recreated topic has lower offsets with later times.
 _DROP_HORIZONS = f"""
 DELETE FROM {{table}} AS passed
 WHERE consumer = :consumer AND topic = :topic AND part = -1 - CAST(:part AS integer) AND EXISTS (
@@ -75,7 +75,7 @@ WHERE consumer = :consumer AND topic = :topic AND part = -1 - CAST(:part AS inte
     AND (horizon.off > passed.off OR horizon.append_us > passed.append_us)
 )
 """
-# More marks may have grown old since the horizon was stored. They stay until a horizon covers them.
+# Only marks that a stored horizon covers are deleted, even if more marks have grown old since.
 _PRUNE = f"""
 DELETE FROM {{table}} AS mark WHERE {_OLD} AND EXISTS (
     SELECT 1 FROM {_HORIZONS} AND horizon.off >= mark.off AND horizon.append_us >= mark.append_us

@@ -11,7 +11,7 @@ from holdfast.headers import EVENT_EMPTY, TRACEPARENT, TRACESTATE
 
 ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")
 REQUIRED = ("specversion", "id", "source", "type")
-#: The attributes whose record headers are not ``ce_NAME``. Consumers continue a trace from the last two.
+#: Maps the attributes whose header is not ``ce_NAME`` to their headers. Consumers read the trace headers.
 HEADER_OF = {"datacontenttype": "content-type", "traceparent": TRACEPARENT, "tracestate": TRACESTATE}
 _ATTRIBUTE_OF = {header: attribute for attribute, header in HEADER_OF.items()}
 #: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.
@@ -43,7 +43,7 @@ def attributes_of(record: Record) -> dict[str, str]:
     if all(found.get(name) for name in REQUIRED):
         return found | {"specversion": "1.0"}
     made_up = {
-        # The append time tells records apart that have the same offset in two histories.
+        # The id includes the append time, because a restored cluster can reuse an offset.
         "id": f"{record.partition}-{record.offset}-{record.append_time_us}",
         "source": f"/topics/{record.topic}",
         "type": PLAIN_RECORD_TYPE,

@@ -28,11 +28,11 @@ _ATTEMPTS = 10
 _RETENTION = timedelta(days=14)
 #: The seconds between two checks of a queue by one publisher.
 _CHECK_SECONDS = 60.0
-#: This is the brokers' maximum. So many later tasks can pass one task that is still running.
+#: This is the brokers' maximum. It limits how many later tasks can overtake a task that is still running.
 _MAX_UNACKED = 200_000
 #: One transaction can cancel this many delayed records.
 _MAX_CANCELS = 4096
-#: The adapters use these names after the prefix for topics that are no queues.
+#: These names, after the prefix, are reserved for the adapters' own topics, so no queue may use them.
 _RESERVED = re.compile(r"dead|bindings|exchange\..*")
 
 #: Both frameworks make many connection objects, which share one client. The client survives forks.
@@ -103,7 +103,7 @@ class TaskQueues:
         name = self.topic(queue)
         if time.monotonic() >= self._next_check.get(name, 0.0):
             topic = self.ensure_topic(name, timeout, retention_ms=self.options.retention_ms)
-            # A publisher needs no permission on the group. Without one, it leaves the group to the workers.
+            # A publisher needs no permission on the group. If it has none, the workers create the group.
             with suppress(PermissionDeniedError):
                 self._check_age(topic)
             self._next_check[name] = time.monotonic() + _CHECK_SECONDS
@@ -180,7 +180,7 @@ class TaskQueues:
             self.bus.create_group(name, definition)
 
     def _check_age(self, topic: TopicInfo) -> None:
-        # Brokers report lag and lost records only for a group, so it must exist before any worker does.
+        # Create the group before any worker does, because brokers report lag and losses only for groups.
         self._ensure_group(topic.name)
         age = max((lag.seconds for lag in self.bus.lag(topic.name, linearizable=True)), default=0.0)
         if 0 < topic.retention_ms / 2000 < age:
@@ -210,7 +210,7 @@ def shared_client(options: QueueOptions) -> SyncClient:
     """Return the process's client for these options."""
     key = str(options.address) if options.address else None, repr(sorted(options.client.items()))
     if key not in _clients:
-        # A lock could be held during a fork, so threads race here and the losers close their clients.
+        # No lock is used, because a fork could copy it while held. A thread that loses the race closes.
         client = connect_sync(options.address, **options.client)
         if _clients.setdefault(key, client) is not client:
             client.close()

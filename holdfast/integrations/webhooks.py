@@ -41,9 +41,9 @@ _MAX_RETRY_AFTER = 7 * 86_400
 _MIN_SECRET_BYTES = 16
 _GONE = "the endpoint answered 410 Gone, so nothing more is sent until the worker restarts"
 _GONE_SECONDS = 60
-#: These statuses blame the record, so they are no sign of an outage.
+#: These HTTP statuses mean that the record is at fault, so they do not count as an outage.
 _REFUSALS = (400, 413, 422)
-#: These bound each header of an answer, and the body that is read to keep the connection.
+#: The size limit of each response header, and of the body that is read so that the connection can be reused.
 _MAX_ANSWER_BYTES = 64 << 10
 _BODY_SECONDS = 0.25
 
@@ -115,7 +115,7 @@ class _Endpoint:
         self._retry = retry
         self._on_gone = on_gone
         self._gone = False
-        #: A body is awaited only this long after the request began, so that it cannot cause a timeout.
+        #: The response body is read only until this long after the request began, to avoid a timeout.
         self.patience = 0.0
         self._session: aiohttp.ClientSession | None = None
         self._sessions = _open_session()
@@ -134,7 +134,7 @@ class _Endpoint:
                 status, retry_after = response.status, response.headers.get("Retry-After", "")
                 await _skip_body(response, began + self.patience)
         except aiohttp.ClientConnectorCertificateError as error:
-            # After a comma, the message about a wrong name quotes the host.
+            # The text after the comma is dropped, because it would put the endpoint's host name in logs.
             cause = getattr(error.certificate_error, "verify_message", "").partition(",")[0]
             raise self._failure(record, f"the endpoint's certificate is invalid: {cause}") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
@@ -177,7 +177,7 @@ class _Endpoint:
     ) -> RetryLater:
         retry = self._retry
         if delay is not None:
-            # A short Retry-After must not use up the attempts of three days within a minute.
+            # The usual delay is the minimum, so that a short Retry-After cannot use up all attempts quickly.
             usual = (retry.initial or 1) * (retry.multiplier or 2) ** min(record.attempt - 1, 64)
             delay = min(max(delay, min(usual, retry.maximum or 60)), _MAX_RETRY_AFTER)
         fate = "; it becomes a dead letter" if 0 < (retry.attempts or 0) <= record.attempt else ""
@@ -254,7 +254,7 @@ def _signers(secrets: str | Sequence[str]) -> list[Webhook]:
     signers = []
     for number, secret in enumerate([secrets] if isinstance(secrets, str) else secrets, 1):
         text, key = str(secret).strip().removeprefix("whsec_"), b""
-        # The library skips characters that are not base64, and would sign with what is left.
+        # The secret is validated here, because the library would silently skip invalid characters.
         with suppress(ValueError):
             key = b64decode(text + "=" * (-len(text) % 4), validate=True)
         if len(key) < _MIN_SECRET_BYTES:

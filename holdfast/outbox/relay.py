@@ -29,17 +29,17 @@ logger = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-#: Seconds a topic rests that cannot be published to, and the longest wait for a database that is away.
+#: The seconds for which a failing topic is paused, and the longest pause between attempts at the database.
 REST = 30.0
 #: Seconds between two reports of the rows that are late or set aside.
 REPORT_EVERY = 30.0
 #: A standby asks for the lock at least this often, so that it replaces a frozen relay within a minute.
 _STANDBY_POLL = 10.0
-#: Younger rows are not reported, so that a healthy outbox replaces no report of another with the same name.
+#: Younger rows are not reported, so a healthy outbox does not overwrite the report of another of its name.
 _REPORTED_AGE = 30.0
-#: Rows taken at once, at most.
+#: The relay takes at most this many rows at once.
 _MAX_BATCH = 4_000
-#: Seconds for which a round waits for its topics. A slower topic goes on beside the next rounds.
+#: A round waits this many seconds for its topics. A slower topic continues during the next rounds.
 _ROUND_SECONDS = 0.05
 #: Slow topics may hold this many bytes of unsent rows. Beyond it, those rows are read from the table again.
 _MAX_UNSENT_BYTES = 32 << 20
@@ -140,7 +140,7 @@ class Relay:
         self._locked = self._is_standby = False
         self._resting: dict[str, float] = {}
         self._publishing: dict[str, _Publishing] = {}
-        #: Rows that are published, or never will be, and are not put away yet.
+        #: The rows that are published or have failed for good, but are not yet updated in the table.
         self._done: list[RowIdentity] = []
         self._failed: dict[RowIdentity, str] = {}
         self._reported: dict[str, Backlog] = {}
@@ -151,7 +151,7 @@ class Relay:
         self._woken, self._idle = asyncio.Event(), asyncio.Event()
         #: The relay uses one thread, because a connection of sqlite3 must stay in the thread that made it.
         self._thread: Executor | None = None
-        #: Rows published so far, those that were known already included.
+        #: The number of rows published so far, including those that the brokers recognised as duplicates.
         self.published = 0
 
     def stop(self) -> None:
@@ -185,7 +185,7 @@ class Relay:
 
     @property
     def _clock(self) -> Clock:
-        clock = getattr(self._bus, "clock", None)  # A user's own publisher may mean something else by it.
+        clock = getattr(self._bus, "clock", None)  # A user's own publisher may have an unrelated `clock`.
         return clock if isinstance(clock, Clock) else Clock()
 
     async def _poll_now(self) -> None:
@@ -280,7 +280,7 @@ class Relay:
         """Tell the brokers what is late or set aside. Publishing never depends on the answer."""
         if (report := getattr(self._bus, "report_outbox", None)) is None:
             return  # The user's own publisher needs only the methods of ``Publisher``.
-        # The report without a topic says only that the table is read.
+        # The report with an empty topic only tells the brokers that a relay is reading the table.
         due = [*(stuck | before), ""]
         for topic in due:
             rows, age = stuck.get(topic, Backlog())
@@ -292,13 +292,13 @@ class Relay:
                     logger.warning(text, self._outbox.table, topic, "set aside" if rows else "late", error)
                 oldest_forbidden = stuck.get(FORBIDDEN_TOPICS, Backlog()).age
                 if isinstance(error, PermissionDeniedError) and age > oldest_forbidden:
-                    # This name needs no grant. It is reported, and later cleared, like any stuck topic.
+                    # Reporting under this name needs no grant. It is later cleared like any stuck topic.
                     stuck[FORBIDDEN_TOPICS] = Backlog(age=age)
                     due.append(FORBIDDEN_TOPICS)
 
     async def _collect(self) -> None:
         """Delete the published rows, free the topics whose tasks have ended, and raise their errors."""
-        # A task that ends during the deletion stays listed, or else its rows would be taken again.
+        # List the ended tasks before deleting. A task that ends later still has rows in the table.
         ended = [topic for topic, each in self._publishing.items() if each.task.done()]
         await self._put_away()
         errors = [self._publishing.pop(topic).task.exception() for topic in ended]
@@ -333,7 +333,7 @@ class Relay:
         idempotency window, they would be stored twice.
         """
         if self._done or self._failed:
-            done, failed = list(self._done), dict(self._failed)  # Slow topics add to them meanwhile.
+            done, failed = list(self._done), dict(self._failed)  # Copy them, because slow topics add more.
             await self._do(self._outbox.finish, self._connection, done, failed)
             del self._done[: len(done)]
             for row in failed:

@@ -27,10 +27,10 @@ from holdfast.errors import InvalidArgumentError, RecordTooLargeError
 from holdfast.records import DEFAULT_LIMITS
 
 TABLE = "holdfast_outbox"
-#: Bytes of values taken at once; one row more than that at most.
+#: The relay takes rows until their values reach this many bytes, so the last row may exceed the limit.
 TAKE_BYTES = 8 << 20
 
-#: Of the one relay that publishes, and of the making of the table.
+#: The id of the advisory locks that let only one relay publish, and only one process create the table.
 _LOCK = 0x686F6C64
 #: If the caller sets the event time, ``created_us`` says nothing of the row's age. This header then has the
 #: time of ``put``, because another column would need a migration. The relay does not publish the header.
@@ -50,18 +50,17 @@ CREATE TABLE IF NOT EXISTS {table} (
 )
 """
 
-# The statistics of a table that is mostly empty are of no use for a backlog: without this index, PostgreSQL
-# reads and sorts all of it for each batch. CREATE INDEX IF NOT EXISTS would wait for writers every time.
+# PostgreSQL's statistics assume a nearly empty table, so without this index it reads and sorts the whole
+# backlog for each batch. CREATE INDEX IF NOT EXISTS is avoided, because it always waits for writers.
 _INDEX = """
 IF NOT EXISTS (SELECT FROM pg_index WHERE indrelid = CAST('{table}' AS regclass) AND indpred IS NOT NULL) THEN
     CREATE INDEX ON {table} (id) WHERE failed IS NULL;
 END IF
 """
 
-# By default PostgreSQL notices after two hours that a machine is gone, and the lock of its relay stays for as
-# long. Unix sockets need none of it and ignore it; tcp_user_timeout is younger than the others.
-# The kernel of a frozen relay still answers keepalives, so only the idle timeouts end its session. They are
-# longer than the longest pause of a healthy relay.
+# These settings make PostgreSQL release a dead relay's lock quickly, instead of after two hours. Keepalives
+# detect a lost machine. A frozen relay's kernel still answers them, so the idle timeouts end its session;
+# they exceed the longest pause of a healthy relay. The join skips the settings that an older server lacks.
 _NOTICE = """
 SELECT count(set_config(name, {value}, false)) FROM pg_settings JOIN (VALUES
     ('tcp_keepalives_idle', '10'), ('tcp_keepalives_interval', '5'), ('tcp_keepalives_count', '3'),
@@ -92,7 +91,7 @@ SELECT id, token, topic, rkey, body, headers, created_us FROM (
 WHERE upto - size < :bytes ORDER BY id
 """
 
-# A window's cost does not depend on the planner's statistics, as that of a join with the failed rows would.
+# A window function is used, because the cost of a join would depend on the planner's statistics.
 _UNBLOCKED = """
 SELECT id FROM (
     SELECT id, rkey, failed, count(failed) OVER (PARTITION BY topic, rkey ORDER BY id) AS blockers
@@ -107,11 +106,11 @@ class Dialect(NamedTuple):
     """Holds the SQL that differs between kinds of databases."""
 
     create: str
-    #: Takes the lock that lets only one relay publish. It is None if the database has no such lock.
+    #: The SQL that takes the lock which lets only one relay publish. It is None if the database has none.
     lock: str | None = None
-    #: Releases that lock.
+    #: The SQL that releases the relay's lock.
     unlock: str | None = None
-    #: Gives a row's token in small hexadecimal digits.
+    #: The SQL expression for a row's token in lower-case hexadecimal digits.
     hex_token: str = "lower(hex(token))"
 
 
@@ -120,7 +119,7 @@ def dialect_for_postgres(table: str) -> Dialect:
     notice, reset = _NOTICE.format(value="value"), _NOTICE.format(value="reset_val")
     return Dialect(
         tables.in_postgres(table, f"{create}; {_INDEX.format(table=table)}", _LOCK),
-        # By the table itself: one of this name may be in each of several schemas.
+        # The lock uses the table's OID, because several schemas may have a table of the same name.
         f"SELECT pg_try_advisory_lock({_LOCK}, CAST(CAST('{table}' AS regclass) AS integer)), ({notice})",
         f"SELECT pg_advisory_unlock_all(), ({reset})",
         "encode(token, 'hex')",
@@ -128,7 +127,7 @@ def dialect_for_postgres(table: str) -> Dialect:
 
 
 def dialect_for_sqlite(table: str) -> Dialect:
-    # AUTOINCREMENT: a number is never given out again, so that the order of numbers stays that of rows.
+    # AUTOINCREMENT never reuses an id, so the order of the ids stays the order of the rows.
     return Dialect(_CREATE.format(table=table, id="integer PRIMARY KEY AUTOINCREMENT", bytes="blob"))
 
 
@@ -140,7 +139,7 @@ class RowIdentity(NamedTuple):
     token: bytes
 
 
-#: Earlier releases named a row to ``finish`` by its number alone.
+#: ``finish`` also accepts a plain row id, as it did in earlier releases.
 _Named = TypeVar("_Named", RowIdentity, int)
 
 

@@ -62,7 +62,7 @@ class SqliteOutbox(Rows):
 
     def _query(self, connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
         cursor = connection.cursor()
-        cursor.row_factory = None  # whatever rows the connection's owner likes
+        cursor.row_factory = None  # The connection's owner may have chosen another kind of row.
         return list(cursor.execute(text, values).fetchall())
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:

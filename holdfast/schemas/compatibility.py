@@ -18,7 +18,7 @@ from holdfast.schemas.validator import OPTIONS
 _STRUCTURE = frozenset(
     {"properties", "required", "additionalProperties", "propertyNames", "items", "prefixItems"}
 )
-#: These keywords change what the keywords of the structure mean.
+#: These keywords change the meaning of the structural keywords, such as ``properties`` and ``items``.
 _ENTANGLED = frozenset({"patternProperties", "unevaluatedProperties", "unevaluatedItems", "additionalItems"})
 #: With these keywords, an object may have fields that its ``properties`` do not declare.
 _ADDS_FIELDS = IN_PLACE | {"minProperties", "dependentRequired"}
@@ -42,7 +42,7 @@ def compare(reader: Any, writer: Any) -> list[Difference]:
     breaking change, because an old value could hold anything under that name.
     """
     found = list(dict.fromkeys(_compare(reader, writer, "value")))
-    # The library knows more keywords, and can cover one member of a union with several.
+    # Ask the library too: it knows more keywords, and can match one union member against several.
     if any(each.breaks for each in found) and _is_proven(reader, writer):
         return [each for each in found if not each.breaks]
     return found
@@ -52,7 +52,7 @@ def _compare(reader: Any, writer: Any, path: str) -> Iterator[Difference]:
     if reader == {} or to_text(reader) == to_text(writer):
         return
     readers, writers = list(_members(reader)), list(_members(writer))
-    # Only the same type is known to read the other forms that a serializer may have written.
+    # A serializer's extra forms are known to be readable only while the type stays the same.
     gone = {each.get(OTHER_FORMS) for each in writers if each not in readers}
     if False in gone or gone == {True, None}:
         yield Difference(path, "has changed: it may not read what its serializer wrote")

@@ -19,7 +19,7 @@ MAX_STEPS = 1_400_000
 #: These limits count a definition again for each reference to it.
 MAX_SUBSCHEMAS = 5_000
 MAX_DEPTH = 64
-#: These limits hold for all different patterns together.
+#: These limits apply to all distinct patterns of a schema together.
 MAX_PATTERNS, MAX_PATTERN_SIZE = 100, 3_000
 
 _DRAFTS = ("draft/2020-12", "draft/2019-09", "draft-07")
@@ -29,18 +29,18 @@ _METASCHEMAS = {
 _READS_TEXT = frozenset(
     {"pattern", "format", "minLength", "maxLength", "contentMediaType", "contentEncoding"}
 )
-#: The steps of calling the validator, of parsing one element, and of the slowest keywords.
+#: The cost in steps of calling the validator, of parsing one element, and of the slowest keywords.
 _CALL, _PARSE, _FORMAT, _UNIQUE, _FRACTION = 50, 6, 30, 10, 150
-#: The steps of building one error, and of copying one element into it.
+#: The cost in steps of building one error, and of copying one element into the error.
 _ERROR, _COPY = 300, 10
 _BYTES_PER_STEP = 8
-#: ``multipleOf`` divides exactly, which takes so many steps for a number like 1e-300.
+#: ``multipleOf`` divides exactly, which takes this many steps for a number like 1e-300.
 _LONG_FRACTION = 2_500
 _LONG_NUMBER = re.compile(rb"[:,\[]\s*+-?(?:[\d.]{25}|[\d.]++[eE])")
-#: The steps for each element on the way to the texts that slow patterns read.
+#: The cost in steps of visiting one element while searching for the strings that slow patterns read.
 _SEARCH = 8
 
-#: Names a place in a value. None stands for any item or field.
+#: A path into a JSON value. None stands for any item or field.
 _Place = tuple[str | int | None, ...]
 
 
@@ -74,7 +74,7 @@ class Cost:
                 f"is too costly: its patterns expand to more than {MAX_PATTERN_SIZE} characters; "
                 "use maxLength in place of a repetition like {1,1000}"
             )
-        if self._subschemas + size > MAX_SUBSCHEMAS:  # Both take about the same time to compile.
+        if self._subschemas + size > MAX_SUBSCHEMAS:  # A unit of pattern compiles as slowly as a subschema.
             raise refused(
                 f"is too costly: its {self._subschemas} subschemas and the {size} characters of its patterns "
                 f"are more than {MAX_SUBSCHEMAS} together"

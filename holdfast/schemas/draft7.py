@@ -9,7 +9,7 @@ from typing import Any
 from holdfast.schemas.documents import BY_NAME, DEFINITIONS, children, resolve, subschemas, to_text
 from holdfast.schemas.scalars import COMPUTED, RULES
 
-#: AsyncAPI gives ``discriminator`` another meaning, and the others belong to the schema's own document.
+#: These keywords are dropped. AsyncAPI redefines ``discriminator``, and the rest concern only the source.
 _DROPPED = DEFINITIONS | {"$schema", "$id", "$comment", "discriminator", RULES, COMPUTED}
 
 
@@ -39,7 +39,7 @@ class NamedSchemas:
         """Add a part of a document and all that it refers to, and return a reference to that part."""
         identity = _with_references(document, schema)
         if identity not in self._names:
-            # The name is taken first, because a recursive type refers to itself.
+            # Reserve the name before converting, because a recursive type refers to itself.
             self._names[identity] = name = unused_name(name, self.by_name)
             self.by_name[name] = {}
             self.by_name[name] = self._convert(document, schema)

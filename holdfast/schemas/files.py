@@ -39,10 +39,10 @@ def read_schema(path: Path) -> Any:
     """
     document = _parse(path)
     if isinstance(document, dict) and document.keys() >= {"topic", "version", "mode", "document"}:
-        document = document["document"]  # As a schema, the output of --json would take any value.
+        document = document["document"]  # The file is the output of --json, which wraps the schema.
     with suppress(InvalidArgumentError):
         validator_of(to_text(document))
-        return document  # Rewriting what the brokers take as it is would make a new version.
+        return document  # A valid schema stays unchanged, because a rewrite would make a new version.
     if not isinstance(document, dict):
         raise ValueError(f"{path} holds no JSON Schema")
     try:
@@ -88,7 +88,7 @@ class _Bundle:
             while name in self._parts or name in self.document.get("$defs", ()):
                 name += "_"
             part = found.contents
-            if isinstance(part, dict):  # The definitions that are used get a copy of their own.
+            if isinstance(part, dict):  # Definitions are dropped, because `_link` copies those in use.
                 part = {keyword: value for keyword, value in part.items() if keyword not in DEFINITIONS}
             if found.draft != self._draft_number and any(map(_depends_on_draft, subschemas(part))):
                 raise ValueError(f"{reference} would change its meaning; give all files the same $schema")
@@ -176,6 +176,7 @@ def _parse(path: Path) -> Any:
     yaml = YAML(typ="safe", pure=True)
     yaml.Constructor = _JsonTypes
     try:
-        return json.loads(json.dumps(yaml.load(data), allow_nan=False))  # This copies what aliases share.
+        # The round trip expands YAML aliases.
+        return json.loads(json.dumps(yaml.load(data), allow_nan=False))
     except (YAMLError, ValueError, TypeError, RecursionError) as error:
         raise ValueError(f"{path} is neither JSON nor YAML with JSON's types: {error}") from None

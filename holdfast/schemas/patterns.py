@@ -14,7 +14,7 @@ from holdfast.schemas.scalars import DECIMAL_OR_NAN
 #: All combinations of so many partial matches fit into the table.
 _FREE_MATCHES = 12
 _MAX_MATCHES = 1_000_000
-#: A Unicode class, such as that of all letters, compiles to the size of about so many other characters.
+#: A Unicode class, such as all letters, compiles to about the size of this many plain characters.
 _UNICODE_CLASS = 30
 _TOKEN = re.compile(
     r"\\[pP]\{[^{}]*\}|\\.|\[(?:\\.|[^\]\\])*+\]?|\{(?P<low>\d{1,9})(?:,(?P<high>\d{0,9}))?\}|\(\?:|.",
@@ -31,7 +31,7 @@ class PatternCost(NamedTuple):
 
 def pattern_cost(pattern: str) -> PatternCost:
     """Estimate the cost of compiling a pattern and of matching it."""
-    groups, last = [0], 0  # These count the characters that each open group, and the last item, can match.
+    groups, last = [0], 0  # These count the characters that each open group and the last item can match.
     # An anchored pattern without an endless repetition reads only the start of a text.
     reads_all = not pattern.startswith("^")
     for token in _TOKEN.finditer(pattern):

@@ -15,7 +15,7 @@ from holdfast.common.payload_types import core_fields, is_users_serializer
 from holdfast.schemas import scalars
 
 _NUMBER = {"type": ["string", "number"], "pattern": scalars.DECIMAL}
-#: pydantic also reads these forms, so a serializer without a validator of its own may write them.
+#: pydantic also reads these forms, so a user's serializer may write them without needing a validator.
 _OTHER_FORMS: dict[str, Any] = {
     **dict.fromkeys(("int", "float", "decimal", "time"), _NUMBER),
     **dict.fromkeys(("date", "datetime"), _NUMBER | {"pattern": r"^-?[\d.]+($|-\d\d-\d\d)"}),
@@ -85,7 +85,7 @@ class _Generator(SchemaPerModel):
             inner = inner["schema"]
         fields = inner["schema"].get("fields") if inner["type"] == "model" else None
         if fields and schema["type"] == "function-wrap" and inner is schema["of"] and not self._validators:
-            # The model has to read what its serializer makes of the fields, so they can still be checked.
+            # The model must read its serializer's output, so the schemas of its fields still apply.
             each = {"serialization": {"type": "function-plain", "function": schema["function"]}}
             fields = {name: field | {"schema": each | field["schema"]} for name, field in fields.items()}
             return self.generate_inner(inner | {"schema": inner["schema"] | {"fields": fields}})
@@ -95,7 +95,7 @@ class _Generator(SchemaPerModel):
             written = super().ser_schema(schema) or {}
         try:
             return {"anyOf": [self.generate_inner(schema["of"]), {scalars.OTHER_FORMS: False} | written]}
-        except PydanticInvalidForJsonSchema:  # Only its serializer gives this class a form in JSON.
+        except PydanticInvalidForJsonSchema:  # This class has a JSON form only through its serializer.
             return written
 
     def field_is_required(self, field: Any, total: bool) -> bool:
@@ -106,7 +106,7 @@ class _Generator(SchemaPerModel):
         return {scalars.COMPUTED: True}
 
     def tagged_union_schema(self, schema: Any) -> Any:
-        # Under oneOf, a value would be invalid if it also fitted a member that is described loosely.
+        # anyOf replaces oneOf, which would refuse a value that also fits a loosely described member.
         found = super().tagged_union_schema(schema)
         found["anyOf"] = found.pop("oneOf")
         return found

@@ -10,8 +10,8 @@ from typing import Any
 
 #: This keyword holds rules of a Python type. Brokers ignore it, but a comparison of two versions does not.
 RULES = "x-python"
-#: This keyword marks a union's member that allows the further forms that a user's serializer may write.
-#: Its value tells whether the type reads those forms without a validator of the user's.
+#: This keyword marks the union member that allows the extra forms which a user's serializer may write. Its
+#: value tells whether the type can read those forms without a custom validator.
 OTHER_FORMS = "x-other-forms"
 #: This keyword marks a field that a type writes, but computes again when it reads.
 COMPUTED = "x-computed"
@@ -41,12 +41,12 @@ _DURATIONS = {
     False: "^[+-]?P" + _DAYS_AND_TIME,
     True: r"^[+-]?P(\d{1,7}Y)?(\d{1,7}M)?(\d{1,7}W)?" + _DAYS_AND_TIME,
 }
-#: Maps a format with a pattern to one pattern that checks both, which saves the broker a call into Python.
+#: Maps a format and a pattern to one pattern that checks both, which saves the broker a call into Python.
 COMBINED = {(name, pattern): pattern.replace(_DATE, _CALENDAR) for (name, _, _), pattern in _TIMES.items()}
-# The format of a duration adds only that something follows the "P".
+# The format "duration" adds only one rule to the pattern: something must follow the "P".
 COMBINED |= {("duration", pattern): pattern.replace("P", r"P\B") for pattern in _DURATIONS.values()}
 
-#: These parts of a character class match at least, and at most, what an escape matches in Python.
+#: For each escape, these character classes match a subset and a superset of what it matches in Python.
 _AT_LEAST = {
     r"\d": "0-9\u0660-\U0010ffff",
     r"\w": "0-9A-Z_a-z\xaa-\U0010ffff",
@@ -87,7 +87,7 @@ def decimal_schema(limits: dict[str, Any]) -> dict[str, Any]:
         RULES: _given(rules | {"maxPlaces": places, "maxDigits": digits, "maxWholeDigits": whole}),
         **{keyword: float(limits[name]) for name, keyword in BOUNDS.items() if name in limits},
     }
-    # The repetitions have an end, so that the broker reads only the start of a text.
+    # The repetitions are bounded, so that the broker reads only the start of a text.
     wrong = {
         r"-[0.]{0,9}[1-9]": limits.get("ge", limits.get("gt", -1)) >= 0,
         r"-?[0.]{1,9}$": limits.get("gt", -1) >= 0,

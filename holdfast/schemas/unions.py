@@ -7,7 +7,7 @@ from typing import Any
 
 from holdfast.schemas.documents import DEFINITIONS, TYPE_NAMES, children, constants, resolve, target
 
-#: An error about this constant means that a value suits none of some members that no tag tells apart.
+#: A validation error about this constant means that a value fits none of a union's untagged members.
 NO_MEMBER = "\0no member"
 _TYPES = TYPE_NAMES | {int: "number"}
 

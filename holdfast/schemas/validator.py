@@ -17,7 +17,7 @@ from holdfast.schemas.documents import parse, refused, subschemas
 from holdfast.schemas.scalars import COMBINED, DECIMAL, DECIMAL_OR_NAN
 from holdfast.schemas.unions import NO_MEMBER, replace_unions
 
-#: Only in a value up to both sizes is it cheap enough to tell text from structure before decoding.
+#: Only up to both limits is it cheap to count a value's structure without the contents of its strings.
 _MAX_RECOUNTED_BYTES, _MAX_RECOUNTED_QUOTES = 1 << 20, 200_000
 _MAX_TEXT = 200
 _UNREADABLE = (msgspec.DecodeError, ValueError, RecursionError)
@@ -36,7 +36,7 @@ def _parses(parser: Callable[[str], object]) -> Callable[[str], bool]:
     return check
 
 
-#: The strict formats refuse what Python programs publish: times without a zone, and fractional durations.
+#: Custom checks replace the strict formats, which refuse times without a zone and fractional durations.
 _FORMATS: dict[str, Any] = {
     "date-time": _parses(datetime.fromisoformat),
     "time": _parses(time.fromisoformat),

@@ -82,7 +82,7 @@ class Proposal:
         if refuses := bool(new_values) and not latest.warn_only:
             earlier += f", which may refuse its records ({_named(new_values)}),"
         if refuses and not conflict:
-            # The caller could not publish under the newer version, whereas all can under this one.
+            # Go back: the newer version refuses the caller's records, and this one suits all callers.
             return Plan(self.text, [f"{earlier} is replaced", *warnings])
         return Plan(None, [f"{earlier} stays in place with its mode; use force to go back"])
 
@@ -97,13 +97,13 @@ class Proposal:
         """Plan for the type of the latest version, if its text differs."""
         latest = versions[0]
         if self._is_legacy(latest.document):
-            # Clients of release 0.5 would fail to start under the new text.
+            # The old text is kept, because clients of release 0.5 would fail to start under the new text.
             hint = (
                 f"version {latest.version} describes this type by the rules of release 0.5, and stays in "
                 "place; when no client of 0.5 sets it any more, set it once with force to get today's rules"
             )
             return Plan(latest.document, [hint] if normal_form(parse(latest.document)) != self._rules else [])
-        # A new description makes a version, but two releases that start in turn must not use up all versions.
+        # A known text makes no new version, or two releases that start in turn would use up all versions.
         is_known = self._stable(self.text) in (self._stable(each.document) for each in versions)
         return Plan(latest.document) if is_known else Plan(self.text, is_cosmetic=True)
 

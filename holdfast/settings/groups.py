@@ -9,9 +9,9 @@ from holdfast.settings.setting import Setting
 _DAY = 86_400
 #: The default and the maximum of ``max_unacked``.
 DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
-#: This replaces both for a group with tenants or a filter, which has to read far ahead.
+#: The default and the maximum for a group with tenants or a filter, which has to read far ahead.
 MAX_UNACKED_FAR = 1_000_000
-#: The heartbeat interval is a third of this timeout. A shorter one would be dominated by network jitter.
+#: The bounds of the ack timeout. Heartbeats take a third of it, so jitter would break a shorter timeout.
 ACK_TIMEOUT_BOUNDS = (5, _DAY)
 
 _SETTINGS = (
@@ -197,6 +197,6 @@ _SETTINGS = (
     ),
 )
 GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
-#: The wire has each of these in two fields: the records in NAME, and the period in NAME_seconds.
+#: The wire has two fields for each rate: the records in NAME, and the period in NAME_seconds.
 RATES = tuple(each.name for each in _SETTINGS if isinstance(each.unit, units.Rate))
 RETRY_SETTINGS = {each.name.removeprefix("retry."): each for each in _SETTINGS if "." in each.name}

@@ -25,5 +25,5 @@ def warn_of_assertion(handler: str, error: BaseException | None) -> None:
     try:
         warnings.warn_explicit(warning, HandlerAssertionWarning, frame.f_code.co_filename, line)
     except HandlerAssertionWarning:
-        # A test may rely on the retry, and must keep passing where warnings are errors.
+        # Only show the warning, so that a test that relies on the retry passes even if warnings are errors.
         warnings.showwarning(warning, HandlerAssertionWarning, frame.f_code.co_filename, line)

@@ -39,9 +39,9 @@ from holdfast.testing.clock import VirtualClock
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
 
 NODE_ID = "test"
-#: Of topics made on first use.
+#: The number of partitions of a topic that is created on first use.
 PARTITIONS = 3
-#: Acks wait for no company: nobody else is there.
+#: Nothing waits to be batched, because a test has no other traffic.
 _SETTINGS = DeliverySettings(commit_delay=0.0, settle_delay=0.0, credit_linger=0.0)
 _PAGE = 1_024
 _PAGE_BYTES = 1 << 20
@@ -70,7 +70,7 @@ class LocalBroker:
         self._index = journal.read_meta(self.store.writer()).last_index
         self.configuration = Configuration((Member(NODE_ID),), level, history=secrets.token_bytes(16))
         write_applied(self.store.writer(), StoredConfiguration(self._index, self.configuration.encode()))
-        self.store.commit()  # Services read the feature level before the first entry, too.
+        self.store.commit()  # Services may read the feature level before any log entry is applied.
         self._term = 0
         self._group_entries = 0
         self._proposed: deque[tuple[bytes, Token]] = deque()
@@ -156,7 +156,7 @@ class LocalBroker:
     # -- the log ----------------------------------------------------------------------
 
     def _propose(self, framed: bytes, token: Token) -> None:
-        # Groups are not to be answered while they ask.
+        # The proposal is queued, because a group must not get its answer while it is still proposing.
         self._proposed.append((framed, token))
 
     @property

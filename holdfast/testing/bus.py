@@ -77,16 +77,16 @@ from holdfast.v1 import bus_pb2, routes_pb2, schemas_pb2, timers_pb2, topics_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Turns of the event loop after which nobody who was woken is still on the way.
+#: After this many quiet turns of the event loop, every task that was woken has run.
 _TURNS = 5
-#: Turns within which a table gets a heartbeat and checks its topic.
+#: A table gets a heartbeat and checks its topic within this many turns of the event loop.
 _HEARTBEAT_TURNS = 20
-#: Turns without real time between them; then the loop rests, for threads and I/O.
+#: After this many turns without a pause, the event loop sleeps briefly, so that threads and I/O can run.
 _BUSY_TURNS = 100
 _REST = 0.0005
-#: Steps within a second of virtual time, and at one moment.
+#: The bus gives up after this many steps within one virtual second, or at one virtual moment.
 _STEPS = 100_000
-#: Time does not stand still, in seconds.
+#: Each step advances the virtual time by at least this many seconds.
 _LEAST = 1e-6
 
 
@@ -141,7 +141,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         clock: the virtual clock.
     """
 
-    #: Not a test, whatever its name says to test runners.
+    #: This tells pytest that the class is no test, despite its name.
     __test__: ClassVar[bool] = False
 
     def __init__(
@@ -161,7 +161,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         self._patience = to_wait(patience, "patience")
         self._setup = setup
         self._broker = LocalBroker(self.clock)
-        #: The client is private, so topics are created on first use.
+        #: The test passed no client, so the bus uses its own and creates topics on first use.
         self._bare = client is None
         self._client = client or Client("testbus:1", ClientOptions())
         self.options, self._effects = self._client.options, replace(REAL, wall_us=self.clock.wall_us)
@@ -177,9 +177,9 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         #: These handlers start together at the next turn, as one worker.
         self._pending: dict[str, Handler[Any, Any]] = {}
         self._running: dict[str, _Running] = {}
-        #: Handlers that form one member run under the id of the first.
+        #: Handlers that share one member run under the id of the first handler.
         self._member_ids: dict[str, str] = {}
-        #: Calls that were waited for long enough.
+        #: The calls that have outlasted the bus's patience. The bus no longer waits for them.
         self._left_alone: WeakSet[Call | SideCall] = WeakSet()
         self._begun: dict[str, list[Record]] = {}
         self._call_ended = asyncio.Event()
@@ -354,7 +354,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     def restart_broker(self) -> None:
         """Simulate a change of leader: only replicated state survives, and members reconnect."""
         self._node.engine.restart()
-        # At once, and not at the next turn: calls that are about to commit need their sessions.
+        # Members rejoin now, not at the next turn, because calls that are about to commit need sessions.
         while self._hand_over():
             pass
 
@@ -531,7 +531,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         """
         await self._until(to_wait(seconds, "seconds"))
         if (bridge := self._node.engine.bridge).watched():
-            # Tables wait for their heartbeats in real time, so they would report the jump as silence.
+            # Send tables a heartbeat now, or they would report the jump in time as a silent broker.
             bridge.wake_watches()
             for _ in range(_HEARTBEAT_TURNS):
                 await asyncio.sleep(0)
@@ -604,7 +604,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             if await self._drain():
                 since += now() - began
             if still > 1 and at_work and not any(call.task for call in at_work):
-                # Only threads work, and busy turns would take the processor from them.
+                # Only threads are working, so wait instead of taking the processor from them.
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_REST):
                         await self._call_ended.wait()

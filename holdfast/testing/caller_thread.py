@@ -19,7 +19,7 @@ class CallerThread(Executor):
     """Queues calls for the test's thread, to which its database connection and transaction are bound."""
 
     def __init__(self) -> None:
-        #: None only wakes the test's thread.
+        #: The calls to run. An entry of None only wakes the test's thread.
         self._calls: SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None] = SimpleQueue()
         self._last: Future[Any] | None = None
         self._serving = threading.Lock()

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import grpc
 
-#: Answers of a stream that nobody has read yet, before its handler waits.
+#: A stream's handler waits once this many of its answers are unread.
 _WINDOW = 16
 _EOF: Any = grpc.aio.EOF  # type: ignore[attr-defined]
 _END = object()
@@ -158,7 +158,7 @@ class LocalStream:
         self._deserialize = deserialize
         self._serialize = serialize
         self._context = _Context()
-        #: None: there will be no more.
+        #: An entry of None ends the stream of requests.
         self._requests: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._answers: asyncio.Queue[Any] = asyncio.Queue(_WINDOW)
         self._cancelled = False
@@ -215,7 +215,7 @@ class LocalStream:
             async for answer in self._behaviour(self._arrived(), self._context):
                 await self._answers.put(answer)
         except grpc.aio.AbortError:
-            pass  # the context has the reason
+            pass  # The context holds the reason for the abort.
         await self._answers.put(_END)
 
     async def _arrived(self) -> AsyncIterator[bytes]:

@@ -17,7 +17,7 @@ from holdfast.client.model.clock import Clock
 from holdfast.client.model.times import Duration, seconds_of, to_us
 from holdfast.errors import FailedPreconditionError
 
-#: When it is, in a test that does not say.
+#: The time at which a test starts, unless the test sets another.
 EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _UNIX = datetime(1970, 1, 1, tzinfo=UTC)
@@ -70,7 +70,7 @@ class VirtualClock(Clock):
         self._timers: list[tuple[float, int, VirtualTimer]] = []
         self._numbers = count()
         self.polls: list[Callable[[], Awaitable[None]]] = []
-        #: Tasks in ``sleep``: nothing wakes them but time.
+        #: The tasks that wait in ``sleep``. Only an advance of the time wakes them.
         self._asleep: set[asyncio.Task[Any]] = set()
 
     def time(self) -> float:

@@ -41,7 +41,7 @@ def project_test_bus() -> Iterator[SyncTestBus]:
     import_handlers()
     bus = project.project_client()
     bus.close()  # An earlier test without a bus may have opened the client.
-    backend._queues.clear()  # They remember the topics of the previous test.
+    backend._queues.clear()  # The cached queues remember the topics of the previous test.
     with ExitStack() as stack:
         stack.enter_context(patch.object(bus._client._host.starter.scope, "around", _in_savepoints))
         for connection in connections.all():
@@ -58,7 +58,7 @@ def project_test_bus() -> Iterator[SyncTestBus]:
             test.settle = _relaying()(test.settle)  # type: ignore[method-assign]
             test.advance = _relaying()(test.advance)  # type: ignore[method-assign]
         yield test
-        # A test need not settle, and may leave its transaction broken.
+        # Errors are ignored here, because a test may leave its transaction broken.
         if project.has_tables():
             with suppress(Error):
                 _check_outbox()

@@ -29,7 +29,7 @@ from holdfast.testing.clock import keep_loop_running, require_running_clock
 from holdfast.testing.scratch import apply_file
 from holdfast.testing.stand_in import no_credentials
 
-#: Contexts and the environment are about other brokers.
+#: These options make the client ignore the user's contexts and environment, which name other brokers.
 _ALONE: dict[str, Any] = {"context": ""}
 
 

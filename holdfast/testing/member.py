@@ -25,7 +25,7 @@ from holdfast.testing.broker import LocalBroker
 from holdfast.testing.clock import VirtualClock
 from holdfast.v1 import bus_pb2
 
-#: Payload of one delivery, in bytes.
+#: The maximum payload of one delivery, in bytes.
 _ROOM = 1 << 20
 
 
@@ -36,9 +36,9 @@ class LocalLink(Link):
         super().__init__(*given, **named, timeout=math.inf)
         self._broker = broker
         self._stream_here: Session | None = None
-        #: The group may have something to say.
+        #: The group may have messages for this member.
         self._notified = False
-        #: The broker's ``changes`` at the last refusal, and the count at which a join would fail again.
+        #: The broker's ``changes`` at the last refused join, and the value at which a retry is useless.
         self._refused_at = self._waits_at = -1
         self._recovery: asyncio.Task[None] | None = None
 
@@ -123,7 +123,7 @@ class LocalLink(Link):
 
     def _speak(self, session: Session) -> bool:
         if not self.core.is_assigned or session.ended is not None:
-            return False  # there are no slots to speak of, or nobody hears it
+            return False  # The member has no partitions yet, or its session has ended.
         live, some = self._broker.live, False
         for request in self.core.requests(self.loop.time()):
             some = True
@@ -156,7 +156,7 @@ class LocalLink(Link):
                 batch = live.fetch(reader, session, _ROOM)
             if batch is not None:
                 some = True
-                self._notified = True  # there may be more
+                self._notified = True  # The group may have more records.
                 if batch.records:
                     raw = fetched_response(batch, bus_pb2.Delivery(), lambda key: live.slot_of(session, key))
                     self.hear(bus_pb2.SubscribeResponse.FromString(raw))

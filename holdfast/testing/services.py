@@ -31,11 +31,11 @@ from holdfast.testing.channel import LocalChannel
 from holdfast.testing.clock import VirtualClock, VirtualTimer
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Work of groups that is due within so many virtual seconds is due: brokers put off what they do by less.
+#: Work that is due within this many virtual seconds runs now, because brokers defer work by less than this.
 MOMENT = 0.005
-#: How often the groups of open streams get a turn, in real seconds.
+#: The interval in real seconds at which the groups of open streams get a turn.
 _TURN_S = 0.001
-#: How often the members on these streams count as alive, in virtual seconds.
+#: The interval in virtual seconds at which the members of open streams get a heartbeat.
 _HEARTBEAT_S = 1.0
 
 
@@ -95,7 +95,7 @@ class LocalEngine:
         *,
         needed: bool = False,
     ) -> None:
-        raise damage  # of a store in memory: a fault of ours
+        raise damage  # Damage in an in-memory store is a bug in Holdfast, so it is not repaired.
 
     def last_stamp_us(self) -> int:
         return self.stamp_us()
@@ -124,7 +124,7 @@ class LocalEngine:
         )
 
     def _answer(self, done: Completed) -> None:
-        # Not before the bridge knows that somebody waits for it.
+        # The answer is deferred, because the bridge has not yet registered the caller that waits for it.
         self._loop.call_soon(lambda: self.bridge.report([done], self._progress()))
 
     def _applied(self, applied: Applied) -> None:
@@ -171,10 +171,10 @@ class LocalNode:
             connect=_no_other_broker,
             delivery=broker.settings,
         )
-        # A test that has settled expects all deliveries, so no read may wait for a fetch.
+        # Chunks are read synchronously, because a test expects all deliveries after it has settled.
         broker.store.chunks = lru_cache(maxsize=64)(broker.read_chunk)
         node.groups = _LocalGroups(broker, engine.bridge, topology)
-        # A publish that is held or refused waits in real time, and must then see the backlog anew.
+        # A delayed or refused publish waits in real time, so real time must also refresh the backlog.
         node.intake.backlogs.clock = _BothTimes(clock)
         self.services = NodeServices(node, open_bucket=lambda url: broker.bucket)
         self._interval_s = settings.maintenance.interval_ms / 1000

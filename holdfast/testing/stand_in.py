@@ -22,7 +22,7 @@ from holdfast.errors import FailedPreconditionError
 from holdfast.testing.broker import LocalBroker
 from holdfast.testing.services import LocalNode
 
-#: Calls of a program that prepares its topics; at all others its handlers have to be there.
+#: A program may make these calls to prepare its topics. Any other call first starts the handlers.
 _PREPARING = ("GetStatus", "CreateTopic", "UpdateTopic", "DeleteTopic", "ListTopics", "PutGroup")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-#: Why a partition is paused, and what to do.
+#: For each cause of a paused partition, this holds the explanation and the advice.
 _PAUSES = {
     "max_unacked": (
         "max_unacked allows no more records beyond offset {offset}, which is not settled; delivery resumes "
@@ -22,7 +22,7 @@ _PAUSES = {
 def lost_majority_advice(emptied: Set[str], voters: Set[str]) -> str:
     """Return what to do when so many voters have lost their data that the others are no majority."""
     lost, kept = (", ".join(sorted(names)) for names in (emptied, voters - emptied))
-    # Every majority includes a broker of any half, so half of the voters have every commit between them.
+    # Every majority includes a broker from any half of the voters, so any half holds every commit.
     records = "keeps all records" if len(emptied) * 2 <= len(voters) else "may lose the newest records"
     where = kept if len(voters - emptied) == 1 else "the broker with the longest log"
     return (

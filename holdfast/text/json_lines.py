@@ -16,7 +16,7 @@ _ONE_A_LINE = (
     "NDJSON has one value a line: jq -c '.[]' FILE converts an array, and jq -c . converts multi-line objects"
 )
 _ARRAY_OF_OBJECTS = re.compile(rb"\[\s*\{")
-#: Python's `json` writes these numbers and unpaired surrogates. msgspec accepts only their replacements.
+#: Python's `json` writes these numbers and unpaired surrogates. msgspec refuses them, so they are replaced.
 _LENIENT = {
     b"-Infinity": b"[       ]",
     b"Infinity": b"[      ]",

@@ -31,7 +31,7 @@ class JsonFormatter(logging.Formatter):
         line.update((key, value) for key, value in vars(record).items() if key not in _STANDARD)
         if record.exc_info:
             line["exception"] = self.formatException(record.exc_info)
-        # JSON lets this one control character pass.
+        # `json.dumps` escapes all control characters except DEL.
         return json.dumps(line, default=str).replace("\x7f", "\\u007f")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-#: Seen as what they are: a tab, and the spaces and joints of other scripts and of emoji.
+#: These characters are not escaped: the tab, and the spaces and joiners of other scripts and of emoji.
 _SPACES = "\t\u00a0\u2007\u202f\u3000\u200c\u200d"
 
 
@@ -27,7 +27,7 @@ def readable(data: bytes) -> str:
 
 def preview(data: bytes, length: int = 160) -> str:
     """Return the beginning of some bytes for one line of a table."""
-    # The decoding is lenient at the end alone, where a character may have been cut in two.
+    # Invalid UTF-8 is tolerated only at the end, where the cut may have split a character.
     head = data[: 4 * length]
     text = head.decode(errors="replace")
     if b"\0" in head or "\ufffd" in (text[:-1] if len(data) > len(head) else text):

@@ -19,12 +19,12 @@ from holdfast.errors import InvalidArgumentError
 _GZIP = b"\x1f\x8b"
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose mark it begins with
+    (codecs.BOM_UTF32_LE, "utf-32"),  # This comes before UTF-16, whose mark is a prefix of this one.
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-#: What files begin with that have no lines of text, and what to do with them.
+#: The first bytes of file formats that are not lines of text, each with advice for the user.
 _FOREIGN = (
     (b"PK\x03\x04", "an Excel workbook or a zip archive: save the sheet as CSV, or unpack it"),
     (b"\xd0\xcf\x11\xe0", "an old Excel workbook: save the sheet as CSV"),
@@ -107,7 +107,7 @@ def _decoded(
                     raise InvalidArgumentError(f"{name}: this is {hint}")
             encoding = encoding or _unmarked_utf16(head)
     codec = codecs.lookup(encoding or "utf-8").name
-    # An old Mac's line ends: only they leave a long text without any "\n".
+    # A long text without any "\n" has the line ends of the classic Mac OS, which are "\r".
     returns = b"\n" not in head and b"\r" in head[:-1]
     if codec == "utf-8" and not returns:
         return iter(content)
@@ -137,7 +137,7 @@ class _Counted(io.RawIOBase):
     """Reports how much is read from a stream. Its first read is long enough to recognise the format."""
 
     def __init__(self, stream: BinaryIO | gzip.GzipFile, advance: Callable[[int], None]) -> None:
-        self._read = getattr(stream, "read1", stream.read)  # what is there, without waiting for more
+        self._read = getattr(stream, "read1", stream.read)  # `read1` returns without waiting for more data.
         self._advance = advance
         self._begun = False
 

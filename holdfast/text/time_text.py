@@ -8,14 +8,14 @@ from datetime import UTC, datetime, timedelta
 from decimal import ROUND_FLOOR, Decimal
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-#: Units of times since 1970, with their microseconds.
+#: Maps each unit of a Unix time to its length in microseconds.
 _SINCE_1970 = {
     "s": ("seconds", Decimal(1_000_000)),
     "ms": ("milliseconds", Decimal(1_000)),
     "us": ("microseconds", Decimal(1)),
     "ns": ("nanoseconds", Decimal("0.001")),
 }
-#: From 2001 to 2286 a time since 1970 has so many digits before the point.
+#: Maps the number of digits before the point to a Unix time's unit. This holds from 2001 to 2286.
 _BY_DIGITS = {10: "s", 13: "ms", 16: "us"}
 _NUMBER = re.compile(r"[+-]?\d+([.,]\d+)?", re.ASCII)
 

@@ -12,7 +12,7 @@ def is_typo_of(typed: str, name: str) -> bool:
         return False
     a, b = typed.lower(), name.lower()
     half = len(a) // 2
-    # One mistake leaves the beginning or the end whole, which rules out most names without a loop.
+    # One typo leaves the first or the second half intact, which rules out most names without a loop.
     if not b.startswith(a[:half]) and not b.endswith(a[half + 1 :]):
         return False
     at = next((at for at in range(len(a)) if a[at] != b[at : at + 1]), len(a))

@@ -54,7 +54,7 @@ _T = TypeVar("_T")
 _C = TypeVar("_C", bound=SyncConsumer[Any])
 _Listener = Callable[[SubscriptionEvent], None]
 
-#: Records fetched from the loop's thread in one go.
+#: This many records are fetched from the event loop's thread at a time.
 _FETCH = 1000
 
 
@@ -190,7 +190,7 @@ class SyncClient(BlockingCalls):
         return self._client.health()
 
     async def _publish(self, topic: str, value: bytes, key: Any, **options: Any) -> Ack:
-        # In a coroutine, because a future of the loop may only be made on its thread.
+        # This is a coroutine, because only the event loop's thread may create the future of a publish.
         await self._inner.settle_sent(topic)
         return await self._client.publish(topic, value, key, **options)
 
@@ -222,7 +222,7 @@ class SyncClient(BlockingCalls):
 
         return TimedIterator(records)
 
-    like_method(Client.replay)(replay)  # As a decorator, it would hide the payload's type from checkers.
+    like_method(Client.replay)(replay)  # A decorator would hide the payload's type from type checkers.
 
     @overload
     def table(

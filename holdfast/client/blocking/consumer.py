@@ -34,7 +34,7 @@ class SyncConsumer(ABC, Generic[_M]):
         self._loop = loop
         self._run = run
         self._fetched = Fetched()
-        #: Records refer to the consumer itself, so that they do not keep the application's handle alive.
+        #: Records refer to this object, not to the application's handle, so that the handle can be freed.
         self._itself = self
 
     def _handle(self) -> Self:

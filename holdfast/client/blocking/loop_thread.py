@@ -14,8 +14,8 @@ from holdfast.errors import ClosedError
 
 _T = TypeVar("_T")
 
-#: A wait ends this often, so that the handlers of signals run. A signal does not interrupt a wait for a lock
-#: on Windows, nor anywhere if it reaches another thread or comes just before the wait.
+#: A blocked thread wakes up at this interval, so that signal handlers can run. A signal does not interrupt
+#: the wait for a lock on Windows, or if the signal reaches another thread or comes just before the wait.
 _SIGNALS_S = 0.1
 
 
@@ -23,8 +23,8 @@ class LoopThread:
     """Runs coroutines for threads that have no loop. A daemon: it never keeps a program alive."""
 
     def __init__(self) -> None:
-        #: What is handed over comes before the end, and is ended with it, or not at all. Its holder may be
-        #: interrupted by a signal's handler that calls something, too.
+        #: This lock ensures that work is either accepted before the loop stops, or refused. The lock is
+        #: reentrant, because a signal handler may interrupt its holder and submit work too.
         self._lock = threading.RLock()
         self._stopped = False
         if uses_gevent():
@@ -106,7 +106,7 @@ class LoopThread:
 
     def _main(self) -> None:
         loop = self._loop
-        if not uses_gevent():  # Greenlets may share this setting.
+        if not uses_gevent():  # Greenlets may share the current event loop, so it is not set for them.
             asyncio.set_event_loop(loop)
         try:
             loop.run_forever()

@@ -14,7 +14,7 @@ from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 
-#: Records fetched from the loop's thread at a time.
+#: This many records are fetched from the event loop's thread at a time.
 _FETCH = 100
 
 
@@ -59,7 +59,7 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
 
     def ack(self, record: Record) -> Awaitable[None]:
         """Acknowledge a record as handled, without waiting. See ``Membership.ack``."""
-        self._membership.check_ack()  # here: the loop's thread could tell nobody
+        self._membership.check_ack()  # An error on the loop's thread would not reach the caller.
         return FromThreads.ack(self, record)
 
     def ack_through(self, record: Record) -> Awaitable[None]:
@@ -77,7 +77,7 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
 
     def set_max_in_flight(self, count: int) -> None:
         """Change the ``max_in_flight`` of ``join``. See ``Membership.set_max_in_flight``."""
-        # The loop's thread could not raise the error in the caller.
+        # The check runs here, because an error on the loop's thread would not reach the caller.
         check_count(count, "max_in_flight", MAX_IN_FLIGHT)
         self._say(self._membership.set_max_in_flight, count)
 
@@ -88,14 +88,14 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
     def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:
         behind: list[Record] = []
         if self._membership.in_order:
-            # The records behind a failed one are void, so no thread may begin them.
+            # The records after a failed record will be delivered again, so no thread may begin them now.
             behind = self._fetched.withdraw(
                 lambda other: other[:2] == record[:2] and other.offset >= record.offset
             )
 
         def tell() -> None:
             what(record, *arguments)
-            # If that outcome came too late to count, the member still holds the withdrawn records.
+            # If the outcome came too late to count, the member still holds the withdrawn records.
             for other in behind:
                 self._membership.release(other)
 

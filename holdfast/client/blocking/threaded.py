@@ -24,12 +24,12 @@ _T = TypeVar("_T")
 #: The arguments of one call of ``send``; the first is the topic. The context holds the caller's span.
 _Sent = tuple[tuple[Any, ...], dict[str, Any], Context]
 
-#: So many records may wait for the loop's thread.
+#: At most this many records may wait for the event loop's thread before ``send`` blocks.
 _HANDED = 1000
 #: Records that found the buffer full are offered again at this interval.
 _RETRY_SECONDS = 0.1
 
-#: Seconds for what needs no broker.
+#: The timeout in seconds of a step that needs no broker.
 _LAST_MOMENT = 1.0
 
 
@@ -70,7 +70,7 @@ class ThreadedClient:
 
     @property
     def _opening(self) -> threading.RLock:
-        # gunicorn applies gevent after it has loaded the program, and an earlier lock admits all greenlets.
+        # gunicorn may enable gevent late, and a lock that was created before would not block greenlets.
         return self._opening_locks.setdefault(uses_gevent(), threading.RLock())
 
     def open(self) -> LoopThread:
@@ -84,7 +84,7 @@ class ThreadedClient:
             if self._thread is not None and not self.closed:
                 return self._thread
             if self._open_error is not None and self._open_error is not earlier_error:
-                # Threads that waited for a failed attempt must not each add a timeout of their own.
+                # Threads that waited for a failed attempt share its error, instead of each trying again.
                 raise self._open_error.copy()
             check_threads(own_thread=True)
             thread = self._started = self._borrowed or LoopThread()
@@ -205,7 +205,7 @@ class ThreadedClient:
             self._lost = self._lost or error
         finally:
             await self.client._close(failed=failed)
-            self._hand_over()  # The closed client refuses the blocked records, so their loss is logged.
+            self._hand_over()  # The closed client refuses the blocked records, which logs their loss.
 
     def finish(self, seconds: float) -> str:
         """Deliver what was sent, for at most so long: the program ends. What went wrong, or nothing."""
@@ -254,7 +254,7 @@ class ThreadedClient:
     def send(self, topic: str, *arguments: Any, **options: Any) -> None:
         """Hand a record over; waits only while the buffer is full. See ``Client.send``."""
         self.check_open()
-        thread = self.thread  # If no broker answers, the record must not stay behind.
+        thread = self.thread  # This may fail to connect, so it comes before the record is queued.
         self._handed.append(((topic, *arguments), options, copy_context()))
         with self._lock:
             if not self._handing:
@@ -283,13 +283,13 @@ class ThreadedClient:
                 del self._blocked[topic]
         while self._handed:
             sent = self._handed[0]
-            topic = str(sent[0][0])  # The client reports a topic of another type.
+            topic = str(sent[0][0])  # If the topic is not a string, the client reports that later.
             if topic in self._blocked or not self._send(sent):
                 self._blocked.setdefault(topic, deque()).append(sent)
             self._handed.popleft()
         if self._retry is not None:
             self._retry.cancel()
-        # The program may never call again, and blocked records must not wait for that.
+        # A timer retries the blocked records, because the program may never call `send` again.
         loop = asyncio.get_running_loop()
         self._retry = loop.call_later(_RETRY_SECONDS, self._hand_over) if self._blocked else None
 
@@ -310,7 +310,7 @@ class ThreadedClient:
         self._hand_over()
         while self._blocked if topic is None else str(topic) in self._blocked:
             await self.client.drain(topic)
-            # During a broker's refusal the buffer may be empty, and the loop has to turn all the same.
+            # While a broker refuses records, `drain` may return at once. Other tasks must still run.
             await asyncio.sleep(0)
             self._hand_over()
 

@@ -35,7 +35,7 @@ class BackupCalls(Calls):
             StorageError: the place cannot be written.
             HoldfastError: no broker could serve the copy.
         """
-        # Imported here: most programs take no backups.
+        # These imports are local, because most programs take no backups.
         from holdfast.client.calls.backup_taking import Taking  # noqa: PLC0415
         from holdfast.file_stores.targets import open_target  # noqa: PLC0415
 

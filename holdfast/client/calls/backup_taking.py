@@ -27,20 +27,20 @@ from holdfast.v1.methods import Cluster, Monitoring
 logger = logging.getLogger("holdfast.backup.taking")
 
 
-#: Tries go on for so long after the last part that arrived.
+#: A backup keeps retrying for this long after the last data arrived.
 _PATIENCE_S = 30.0
-#: A broker that sends nothing for so long is given up; it may be fetching a damaged row.
+#: A broker that sends nothing for this long is given up. The time allows it to fetch a damaged row.
 _SILENCE_S = 60.0
 _ASK_S = 2.0
 
-#: Tables are copied again when the log since the last ones has grown by so many bytes, and to so many times
-#: their size: restores then apply a bounded part of the log, and tables stay a small part of a backup.
+#: The tables are copied again once the log since their last copy exceeds both this many bytes and this
+#: multiple of their size. A restore then applies little of the log, and tables stay a small part of a backup.
 _TABLES_AFTER = 64 << 20
 _TABLES_SHARE = 4
-#: Entries that the broker is asked to compare: the ends of so many files.
+#: The broker compares the last entry of each of this many log files with its own log.
 _MARKS = 16
 
-#: Called with the bytes received so far.
+#: A progress callback, which receives the number of bytes received so far.
 Report = Callable[[int], None]
 
 
@@ -66,7 +66,7 @@ class Taking:
         self._added: list[Segment] = []
         #: Files that no point names and that are damaged.
         self._damaged: list[str] = []
-        #: No other backup can run at the same time.
+        #: This backup holds the target's lock, so no other backup can run at the same time.
         self._alone = False
 
     async def run(self) -> Point:
@@ -103,7 +103,7 @@ class Taking:
     def _adopt(self, catalog: Catalog) -> None:
         """Find files of log entries that a run has left that did not end."""
         named = {segment.name for segment in catalog.log()}
-        # What earlier points name is not known when only the recent ones were read.
+        # If only the recent points were read, older files may belong to points that were not read.
         known = 0 if catalog.whole else catalog.points[0].index
         for name in sorted(catalog.names, key=first_of):
             if name.startswith("log/") and name not in named and first_of(name) > known:
@@ -127,11 +127,11 @@ class Taking:
         after = max((segment.last for segment in segments), default=0)
         lost = [file.first for file in catalog.missing() if isinstance(file, Segment)]
         if catalog.damaged:
-            # Nobody knows which files it named: what does not follow from the last tables may lack some.
+            # The files of a damaged point are unknown, so the first gap after the last tables counts as lost.
             based = [point.index for point in catalog.points if catalog.has_tables(point)]
             lost.append(unbroken_from(segments, based[-1] + 1) + 1 if based else 1)
         if lost:
-            # What brokers still have of it is copied anew, with all that follows.
+            # The log is copied again from the first lost entry on, as far as the brokers still have it.
             after = min(after, min(lost) - 1)
             marks = [mark for mark in marks if mark.index <= after]
         runs = [cluster_pb2.ObjectNumbers.Run(first=low, last=high) for low, high in runs_of(catalog.objects)]
@@ -172,7 +172,7 @@ class Taking:
                 raise ClosedError("the client has been closed") from None
             except (DeadlineExceededError, CorruptBatchError) as failed:
                 error = failed
-            # While the archive is down, each try still brings log entries and tables. That is no progress.
+            # While the archive is down, new log entries and tables do not count as progress.
             archive_failed = "object" in error.metadata
             if len(catalog.objects) > objects or (self._received > before and not archive_failed):
                 deadline = loop.time() + _PATIENCE_S
@@ -198,7 +198,7 @@ class Taking:
 
         endpoints = self._connection.endpoints
         if not endpoints:
-            return self._connection.any()  # which says why
+            return self._connection.any()  # Without endpoints, this call raises an error that says why.
         answers = await asyncio.gather(*[ask(endpoint) for endpoint in endpoints])
         return max(zip(answers, endpoints, strict=True), key=lambda pair: pair[0])[1]
 
@@ -242,7 +242,7 @@ class Taking:
                     self._added += log.segments
                     return self._point(catalog, begin, part.end, tables)
         except (grpc.aio.AioRpcError, DeadlineExceededError, CorruptBatchError):
-            # What has arrived need not be sent again.
+            # Store the entries that have arrived, so that the next attempt need not fetch them again.
             await asyncio.to_thread(log.flush)
             self._added += log.segments
             raise

@@ -25,13 +25,13 @@ from holdfast.v1.methods import Cluster, Method
 _T = TypeVar("_T")
 
 
-#: A broker that hangs must not use up the time for the founding.
+#: The timeout of a status call, so that one hung broker does not use up the time of the whole operation.
 _STATUS_SECONDS = 2.0
-#: A change waits for other brokers.
+#: The timeout of one attempt. It is long, because a change of the cluster waits for other brokers.
 _TRY_SECONDS = 30.0
-#: Rewinding the clock may rewrite millions of idempotency keys.
+#: This timeout is long, because rewinding the clock may rewrite millions of idempotency keys.
 _REWIND_SECONDS = 120.0
-#: The default time for a switch of sites, and the pause between two looks at its progress.
+#: The default timeout of a switch of sites, and the pause between two checks of its progress.
 _SWITCH_SECONDS = 60.0
 _LOOK_SECONDS = 0.1
 
@@ -65,7 +65,7 @@ class ClusterCalls(Calls):
         if not isinstance(answer, NoAnswer):
             return True
         if isinstance(answer.error, NoLeaderError):
-            # Before a broker refuses a caller, it asks the leader for the newest grants.
+            # NoLeaderError means a denial here: the broker wanted to ask a leader for the caller's grants.
             raise PermissionDeniedError(
                 "a cluster that is not founded has no grants and no tokens; use the certificate of an "
                 "identity in the brokers' setting auth.admins"
@@ -144,7 +144,7 @@ class ClusterCalls(Calls):
             )
         except UnknownBrokerError:
             if not tries.uncertain:
-                raise  # else an earlier try has done it
+                raise  # Otherwise an earlier attempt of this call has removed the broker.
 
     async def transfer_leadership(self, node_id: str = "", *, timeout: Duration | None = None) -> str:
         """Make another broker the leader, for example before maintenance, and return the new leader's id.

@@ -14,7 +14,7 @@ from holdfast.v1 import erasures_pb2 as pb
 from holdfast.v1.methods import Erasures
 
 _LONGEST_WAIT_MS = 500
-#: The time that a poll gets although the deadline is nearer.
+#: The last poll gets at least this many seconds, even if the deadline is nearer.
 _LAST_CALL_S = 1.0
 
 Keys = Key | Iterable[Key]

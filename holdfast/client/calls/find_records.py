@@ -52,7 +52,7 @@ class FindCalls(ReadingCalls, GroupCalls):
         if start is None:
             start = from_us(self._effects.wall_us()) - timedelta(hours=1)
         places = []
-        # By append time: a redriven copy keeps the time of its record, however old that is.
+        # The search uses append times, because a redriven copy keeps the old event time of its original.
         records = self.replay(topic, start=start, time_basis="append", linearizable=True, timeout=timeout)
         async with aclosing(records):
             async for record in records:

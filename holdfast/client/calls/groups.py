@@ -38,7 +38,7 @@ from holdfast.v1.methods import Groups
 logger = logging.getLogger(__name__)
 
 
-#: Records one answer of ``retries`` has at most, and one request of ``restore_parked`` names.
+#: The maximum number of records in one answer of ``retries``, and in one request of ``restore_parked``.
 _PAGE = 1_000
 
 
@@ -164,7 +164,7 @@ class GroupCalls(Calls):
             await self._connected.call(Groups.DeleteGroup, request, timeout, tries)
         except UnknownGroupError:
             if not tries.uncertain:
-                raise  # else an earlier try has done it
+                raise  # Otherwise an earlier attempt of this call has deleted the group.
 
     async def lag(
         self,

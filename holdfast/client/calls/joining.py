@@ -26,7 +26,7 @@ from holdfast.v1 import bus_pb2
 
 #: Brokers accept no higher concurrency.
 _MAX_CONCURRENCY = 10_000
-#: A longer time for a call is sent as this one, which fits the message.
+#: A longer call timeout is capped at this value, so that it fits into the message.
 _MAX_CALL_SECONDS = 1e9
 _MAX_GRACE = 86_400.0
 

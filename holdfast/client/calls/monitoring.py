@@ -22,7 +22,7 @@ from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
 from holdfast.v1.methods import Cluster, Monitoring
 
-#: The end of an outbox's trouble is told to all brokers that answer within this time.
+#: When an outbox has recovered, the client tells every broker that answers within this time.
 _CLEARING_SECONDS = 2.0
 
 
@@ -135,7 +135,7 @@ class MonitoringCalls(Calls):
         )
         await self._connected.call(Monitoring.ReportOutbox, report, timeout)
         if report.topic and not (report.rows or report.age_seconds):
-            # Otherwise another broker's older report would count again after this broker's restart.
+            # Every broker is told, or an old report at another broker would count again after a restart.
             async with self._survey(_CLEARING_SECONDS) as survey:
                 addresses = [each.address for each in self._connected.endpoints]
                 await survey.ask(addresses, Monitoring.ReportOutbox, report)

@@ -22,14 +22,14 @@ logger = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 
-#: A broker that has not answered this long after the end of the wait is given up for another one.
+#: If a broker has not answered this long after the requested wait, the client tries another broker.
 _ANSWER_SECONDS = 4.0
 
 
 class ReceiveCalls(Calls):
     """Leases records to the caller, and settles them by their tokens."""
 
-    #: The broker of the last call ignored `settle`, as those before release 0.7 do. None: no call yet.
+    #: Whether the last broker ignored `settle`, as brokers before 0.7 do. It is None before the first call.
     _ignores_settle: bool | None = None
 
     async def receive(
@@ -76,11 +76,11 @@ class ReceiveCalls(Calls):
         await check_filter_level(self._connected, request.definition, seconds)
         has_outcomes, settled = bool(outcomes.acks or outcomes.nacks), None
         if has_outcomes and self._ignores_settle:
-            # Otherwise the call would wait for records that these outcomes hold back, until their leases end.
+            # Settle first, or the call would wait for records that are blocked by the unsettled ones.
             settled = await self._connected.call(EventBus.Settle, outcomes, timeout)
             outcomes.Clear()
         if has_outcomes or self._ignores_settle is None:
-            request.settle.CopyFrom(outcomes)  # Even if it is empty, the answer shows what the broker does.
+            request.settle.CopyFrom(outcomes)  # Even an empty field shows whether the broker supports it.
         waiting = request.wait_ms / 1000
         answer = await self._connected.call(
             EventBus.Receive, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS

@@ -33,7 +33,7 @@ logger = logging.getLogger(__name__)
 
 
 _MAX_TRIED = 1_000_000
-#: The time that a poll gets although the deadline is nearer.
+#: The last poll gets at least this many seconds, even if the deadline is nearer.
 _LAST_CALL_S = 0.5
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.005, 0.05
 
@@ -159,7 +159,7 @@ class RouteCalls(Calls):
         route = (await self._connected.call(Routes.GetRoute, request, timeout)).route
         ends = {(each.topic, each.partition): each.end_offset for each in route.positions}
         pause = _FIRST_POLL_S
-        # The present end bounds the wait, because a source may have been deleted and created again.
+        # Each target is capped at the present end, because a source may have been deleted and created again.
         while left := sum(
             max(0, min(each.end_offset, ends.get((each.topic, each.partition), 0)) - each.offset)
             for each in route.positions

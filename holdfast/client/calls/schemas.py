@@ -38,7 +38,7 @@ logger = logging.getLogger("holdfast.client.schemas")
 
 _MAX_PROBLEMS = 100
 _COUNT_SECONDS = 2.0
-#: Services that start together may each overtake a call once.
+#: Setting a schema is tried this often, because services that start together may set it at the same time.
 _SET_ATTEMPTS = 5
 
 
@@ -119,7 +119,7 @@ class SchemaCalls(Calls):
                     raise
         if not info.HasField("schema"):
             raise FailedPreconditionError(f"another caller has just deleted the schema of topic {topic!r}")
-        if info.revision == present.revision != 0:  # Otherwise the counts have just started again.
+        if info.revision == present.revision != 0:  # A new revision has no violations to count yet.
             await self._count_violations(latest, info)
         info.warnings.extend(filter(None, (plan.conflict, *plan.warnings, *proposal.warnings)))
         for warning in info.warnings:

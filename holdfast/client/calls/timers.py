@@ -159,7 +159,7 @@ class TimerCalls(Calls):
             topic=to_text(topic, "topic"),
             record=to_record(value, key, headers),
             cron="" if cron is None else to_text(cron, "cron"),
-            # The wire takes 0 for an absent interval, and the broker must refuse it as too short.
+            # An interval of 0 is sent as 1, because 0 means "absent". The broker refuses it as too short.
             every_us=0 if every is None else duration_us(every, "every") or 1,
             timezone="UTC" if timezone is None else to_text(str(timezone), "timezone"),
             missed=rule,

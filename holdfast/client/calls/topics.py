@@ -37,7 +37,7 @@ from holdfast.v1.methods import Cluster, Topics
 
 logger = logging.getLogger(__name__)
 
-#: Brokers reset these settings when an update lacks them. They keep those whose fields are optional.
+#: Brokers reset these settings when an update omits them. They keep settings whose fields are optional.
 _RESET_IF_ABSENT = [
     field.name for field in topics_pb2.TopicLimits.DESCRIPTOR.fields if not field.has_presence
 ]
@@ -106,7 +106,7 @@ class TopicCalls(Calls):
         except TopicExistsError:
             if not tries.uncertain:
                 raise
-            # An earlier try of ours may have made it; if so, it looks as we asked.
+            # An earlier attempt of this call may have created the topic. Then it has the wanted settings.
             created = await self.topic(name, timeout=timeout)
             if partitions and created.partitions != partitions:
                 raise
@@ -271,7 +271,7 @@ class TopicCalls(Calls):
             await self._connected.call(Topics.DeleteTopic, request, timeout, tries)
         except UnknownTopicError:
             if not tries.uncertain:
-                raise  # else an earlier try has done it
+                raise  # Otherwise an earlier attempt of this call has deleted the topic.
         self._forget(name)
 
     async def status(self, *, timeout: Duration | None = None) -> ClusterInfo:

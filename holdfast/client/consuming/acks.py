@@ -16,13 +16,13 @@ class PartitionAcks:
     __slots__ = ("acked", "committed", "delivered", "pending")
 
     def __init__(self, start: int) -> None:
-        #: The group's durable offset as last heard, or where delivery started.
+        #: The group's last known committed offset, or else the offset at which delivery started.
         self.committed = start
-        #: Given to this consumer by the present connection.
+        #: The offsets that the present connection has delivered to this consumer.
         self.delivered = RangeSet()
-        #: Acknowledged by the application, not known to be durable.
+        #: The offsets that the application has acknowledged, but that are not known to be durable.
         self.acked = RangeSet()
-        #: To be sent to the broker.
+        #: The acknowledged offsets that still have to be sent to the broker.
         self.pending = RangeSet()
 
     def restart(self, start: int) -> None:
@@ -49,7 +49,7 @@ class PartitionAcks:
         if offset in self.delivered:
             self.pending.add(offset)
             return True
-        return False  # of an earlier connection: sent when it is delivered again
+        return False  # An earlier connection delivered this record, so the ack waits for its redelivery.
 
     def commit(self, offset: int) -> None:
         """Note that the broker has made all acknowledgements below ``offset`` durable."""

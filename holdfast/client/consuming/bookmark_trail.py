@@ -23,7 +23,7 @@ class BookmarkTrail:
     def move(self, partition: Partition, next_offset: int) -> None:
         """Note the next offset of a partition."""
         if len(self._moves) > 2 * len(self._offsets):
-            # Earlier batches keep the old list.
+            # Start a new list instead of changing the old one, which earlier batches still use.
             self._moves = list(self._offsets.items())
         self._offsets[partition] = next_offset
         self._moves.append((partition, next_offset))

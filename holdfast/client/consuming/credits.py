@@ -22,14 +22,14 @@ class Credits:
     paused: bool = False
     #: An open circuit breaker is the reason for the pause.
     breaker: bool = False
-    #: The client is about to replace this connection. It wants no more records on it, and its probes say so.
+    #: The client is about to replace this connection, so it asks for no more records and tells the broker.
     closing: bool = False
     #: The broker may send this many records before it is granted more.
     granted: int = 0
     paused_there: bool = False
-    #: The stored bytes that have arrived since the broker last learned that all records are taken.
+    #: The bytes received since the member last told the broker that the application has taken all records.
     bytes_came: int = 0
-    #: The next Credit must tell the broker that all records are taken.
+    #: The next Credit message must tell the broker that the application has taken all records.
     taken: bool = False
 
     def reset(self) -> None:

@@ -17,7 +17,7 @@ from holdfast.common.offset_runs import offsets_of
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 
-#: There is nobody who would miss a heartbeat.
+#: The heartbeat interval is long, because a leader of release 0.1 expects no heartbeats.
 _HEARTBEAT_MS = 60_000
 
 Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
@@ -45,7 +45,7 @@ class _Call:
         self._slots: dict[Place, int] = {}
         self._places: dict[int, Place] = {}
         self._last_slot = 0
-        #: Settles whose acks are not durable yet: their numbers, and how far each partition has to come.
+        #: Maps the number of each Settle that is not durable yet to the offsets that must be committed.
         self._waiting: dict[int, dict[Place, int]] = {}
 
     # -- to the broker ------------------------------------------------------------
@@ -114,7 +114,7 @@ class _Call:
         while not self._heard:
             response = await self._call.read()
             if not isinstance(response, bus_pb2.SubscribeResponse):
-                return response  # the end
+                return response  # The stream has ended.
             kind = response.WhichOneof("kind")
             if kind == "assignment":
                 self._assign(response.assignment)
@@ -165,7 +165,7 @@ class _Call:
         for stored in delivery.batches:
             partition = self._memory.partitions.get((stored.topic, stored.partition))
             if partition is None:
-                continue  # taken away meanwhile
+                continue  # The partition was taken from this member meanwhile.
             at = stored.first_offset
             known = partition.deliver(stored.first_offset, stored.last_offset)
             for first, last in [*known, (stored.last_offset + 1, stored.last_offset)]:

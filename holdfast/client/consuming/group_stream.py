@@ -29,9 +29,9 @@ logger = logging.getLogger("holdfast.client.group_stream")
 #: After this much silence, the member checks for a new leader.
 _SILENCE_SECONDS = 1.0
 
-#: An idle member whose process was paused postpones the check of its leader for at most this many rounds.
+#: An idle member whose process was paused skips the check of its leader at most this many times in a row.
 _UNCHECKED_ROUNDS = 20
-#: This pause follows an internal error, because each join resets the normal backoff. Leases outlast it.
+#: The pause after an internal error. It is fixed, as each join resets the backoff, and shorter than a lease.
 _AFTER_A_BUG_SECONDS = 1.0
 #: A fork waits this long for the leader's answer before it disconnects a member.
 _PREPARE_SECONDS = 5.0
@@ -58,10 +58,10 @@ class GroupStream(Link):
 
         super().__init__(*given, **named, count=None if metrics is None else count)
         self._give_up_after = give_up_after
-        #: The member wants a stream, and has none that the broker has answered. A fork waits for that.
+        #: The member wants a stream, but no broker has answered yet. A fork waits until one has.
         self.is_away = True
         self._first_protocol = FirstProtocol()
-        #: The times at which the broker was last heard and written to, and at which the event loop last ran.
+        #: The times of the last message received, of the last message sent, and of the event loop's last run.
         self._heard = self._said = self._turned = 0.0
         #: The address and the term of the stream's leader.
         self._server, self._term = "", 0
@@ -197,10 +197,10 @@ class GroupStream(Link):
                 backoff.reset()
                 self._flush.set()
             elif kind == "delivery" and not self.core.credits.granted:
-                # Send the credits that the broker awaits before the next read, which costs 5% of a round
-                # trip.
-                await asyncio.sleep(0)  # The application runs.
-                await asyncio.sleep(0)  # The writing task runs.
+                # Yield, so that credits are sent before the next read. Reading first would delay them by 5%
+                # of a round trip.
+                await asyncio.sleep(0)  # This lets the application run.
+                await asyncio.sleep(0)  # This lets the writing task run.
 
     # -- the connection -------------------------------------------------------------
 
@@ -241,7 +241,7 @@ class GroupStream(Link):
             if is_bug:
                 logger.warning("a member's stream to %s has failed; it joins again: %s", self._server, error)
             if FORKS.under_way:
-                await FORKS.wait(self.timeout)  # A backoff would cost the leases.
+                await FORKS.wait(self.timeout)  # A backoff could outlast the member's leases.
             else:
                 await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
 
@@ -306,11 +306,11 @@ class GroupStream(Link):
             if self.core.is_assigned:
                 self.core.leases.pulse()
             self._each_second(now)
-            # An idle member holds no record or partition that a new leader could give to others.
+            # An idle member can check less often, because a new leader can take nothing away from it.
             is_idle = not (self.core.records.open or self.core.hello.lets_go)
             if self._stood_still(now) and is_idle and unchecked < _UNCHECKED_ROUNDS:
-                # The leader is checked at the next message anyway. On an overloaded machine, idle members
-                # must not all call their leader again and again.
+                # Skip the call to the leader, which the next message will check anyway. Otherwise idle
+                # members on an overloaded machine would keep calling their leader.
                 unchecked += 1
                 await self._check_leader(besides=self._server)
                 continue

@@ -20,10 +20,10 @@ from holdfast.v1 import bus_pb2
 
 _OFFSET = itemgetter(2)
 
-#: If a partition has more late acks than this, all are forgotten, and their records are handled again.
+#: A partition forgets its late acks if it has more than this many. Their records are then handled again.
 MAX_LATE = 200_000
 
-#: In Python 3.11, reading a member of an Enum costs as much as a call.
+#: These aliases save time, because in Python 3.11 reading a member of an Enum costs as much as a call.
 _WAITING, _BEGUN, _CLAIMED, _UNCLAIMED = State.WAITING, State.BEGUN, State.CLAIMED, State.UNCLAIMED
 #: In these states a record is *open*: it is leased to this connection, and has no outcome.
 _OPEN = _BEGUN, _WAITING
@@ -31,7 +31,7 @@ _AT_WORK = _BEGUN, _CLAIMED
 _HELD = *_OPEN, _CLAIMED
 _UNDECIDED = *_HELD, _UNCLAIMED
 _CLAIMS = _CLAIMED, State.DECIDED
-#: With these standings the broker gets the outcome, and decides.
+#: In these two cases the member sends the outcome, and the broker decides whether it counts.
 _REPORTED = _VALID, _BEFORE_SEEK = Standing.VALID, Standing.BEFORE_SEEK
 
 
@@ -62,19 +62,19 @@ class InFlightRecords:
         self._tell = tell
         self.in_order = in_order
         self._claims_work = claims_work
-        #: With "at_most_once", records are settled before delivery, and no other member gets them. Such a
-        #: record has no state. It counts as open until the application takes it, even over a reconnection.
+        #: With "at_most_once", the broker settles records before it delivers them. Such a record has no state
+        #: here, and counts as open until the application takes it, even after a reconnection.
         self.settled_before = False
         self.partitions: dict[Place, Partition] = {}
-        #: The partitions that are assigned on this connection, by slot.
+        #: The partitions that are assigned on this connection, by their number on the wire (``slot``).
         self.slots: dict[int, Partition] = {}
         self.settles = Settles()
         #: The number of open records.
         self.open = 0
-        #: The number of the last delivery: so far, before the last restore, and before the last change of
-        #: this connection's assignment, which may have come from a seek.
+        #: The numbers of three deliveries: the latest one, the last one before a restore, and the last one
+        #: before this connection's assignment changed, which may have been a seek.
         self._number = self._restored_at = self._reassigned_at = 0
-        #: The number of the last delivery before the application last lost a record, or 0.
+        #: The number of the latest delivery at the time when the application last lost a record, or 0.
         self.lost_at = 0
 
     def judge(self, record: Record) -> tuple[Standing, Partition | None, Hold | None]:
@@ -155,7 +155,7 @@ class InFlightRecords:
             if earlier.state is _BEGUN:
                 self._tell_lost(partition, offset)
             elif earlier.state is _UNCLAIMED:
-                # An outcome of the copy that the application has kept still counts.
+                # The application still has the earlier delivery of the record, whose outcome must count.
                 waiting = Hold(_WAITING, waiting.ticket, earlier.since)
         partition.records[offset] = waiting
         self.open += 1
@@ -207,7 +207,7 @@ class InFlightRecords:
                     self._note_late(partition, ticket, [at for at in offsets if at in refused])
             if len(partition.records) > MAX_LATE + self.open:
                 self._lose(partition, (State.LATE,))
-        # A refusal of another slot is for an extension of a record that was already reported as lost.
+        # Other refusals concern lease extensions of records that were already reported as lost.
         places = {each.slot: each.place for each in reports} | {n: it.place for n, it in self.slots.items()}
         return [(places[each.slot], each) for each in settled.refusals if each.slot in places]
 
@@ -234,7 +234,7 @@ class InFlightRecords:
             if has_moved:
                 partition.sought_at = self._number
             if has_moved or kept is None or len(partition.records) > MAX_LATE:
-                # Any change of the assignment may come from a seek, whose records must be handled again.
+                # Forget late acks: the change may be a seek, whose records must be handled again.
                 self._lose(partition, (State.LATE,))
         self._reassigned_at = self._number if kept is None else 0
         if kept is not None:
@@ -247,7 +247,7 @@ class InFlightRecords:
         """Continue with the claims that the broker has granted, and end the others."""
         nacks, dropped = [], []
         for offset, hold in list(partition.records.items()):
-            # Such a record would be released instead of acked, when later ones have overtaken it already.
+            # After a seek, an ordered partition must deliver the record again, before any later record.
             comes_again = self.in_order and hold.verdict is ACK and partition.predates_seek(hold.ticket)
             if hold.state is _CLAIMED and offset in granted and not comes_again:
                 partition.records[offset] = Hold(_BEGUN, hold.ticket, hold.since)
@@ -256,7 +256,8 @@ class InFlightRecords:
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
                     self._tell_lost(partition, offset)
-                # A claim is also denied if its ack is stored. A plain subscriber's ack counts later.
+                # The broker also denies a claim whose ack it has stored, so an ack that was sent may have
+                # counted. The ack of a plain subscriber counts when the record is delivered again.
                 is_void = comes_again if offset in granted else self._claims_work and not hold.was_sent
                 if is_void and hold.state is State.DECIDED and hold.verdict is ACK:
                     self._tell(Refused(partition.place, offset, offset, Standing.OVER))
@@ -271,7 +272,7 @@ class InFlightRecords:
         for ticket, offset, nack in nacks:
             self._nack(partition, ticket, offset, nack)
         if dropped and not any(offset < dropped[0][1] for offset in partition.failed):
-            # Without an earlier nack the broker keeps them leased, and delivers the records after them.
+            # Release the dropped records, or the broker would keep them leased and deliver later records.
             self._nack(partition, *dropped[0], RELEASE)
 
     def disconnect(self) -> list[bus_pb2.Holding]:
@@ -487,6 +488,6 @@ class InFlightRecords:
             if not ticket.lease and self.slots[slot].predates_seek(ticket):
                 for offset in self.settles.acks.pop((slot, ticket)).offsets:
                     self._tell(Refused(self.slots[slot].place, offset, offset, _BEFORE_SEEK))
-                    if offset not in self.slots[slot].records:  # Lease 0 would release its new delivery too.
+                    if offset not in self.slots[slot].records:  # A release would also hit a newer delivery.
                         self.settles.nack(self.slots[slot], ticket, offset, RELEASE)
         return self.settles.collect(even_empty=even_empty)

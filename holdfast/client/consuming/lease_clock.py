@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-#: The Settle number that marks a *probe*, an empty Settle that the leader answers at once. Others are lower.
+#: This Settle number marks a *probe*: an empty Settle that the leader answers at once. It is the highest.
 PROBE = 1 << 62
-#: Whatever the ack timeout is, a broker's keepalive ends the stream of a frozen process soon after this time.
+#: Leases are trusted at most this long, because a broker's keepalive then ends a frozen process's stream.
 MAX_TRUST_SECONDS = 15.0
 #: A member that was paused or disconnected for longer may have lost its leases: leaders wait only 1.5 s.
 AWAY_SECONDS = 1.4
@@ -60,8 +60,8 @@ class LeaseClock:
             self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
             if is_probe:
                 if now - self._last_gap_us < MAX_TRUST_SECONDS * 1e6:
-                    # Tolerate gaps for a while, or a program that often blocks its loop could begin no
-                    # record.
+                    # Tolerate gaps for a while. Otherwise a program that often blocks its event loop could
+                    # never begin a record.
                     self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
                 self._last_gap_us = now
 

@@ -28,11 +28,11 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
 
-#: An older broker gets this long to send the at-most-once records that its confirmation has overtaken.
+#: An older broker may confirm a pause before it sends its last at-most-once records. They get this long.
 _SILENCE_SECONDS = 0.05
 
-#: Removes the cause of a refused join, and returns the definition to join with next, or else None. The
-#: second value says that this join must not create the group.
+#: This callback removes the cause of a refused join. It returns the definition for the next join, or None,
+#: and whether that join is forbidden to create the group.
 OnRefusal: TypeAlias = Callable[
     [Connection, HoldfastError], Awaitable[tuple[bus_pb2.GroupDefinition | None, bool]]
 ]
@@ -71,7 +71,7 @@ class Link(ABC):
         self.timeout = timeout
         self._on_event = on_event
         self._on_refusal = on_refusal
-        #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
+        #: The value of ``KnownHistory.changes`` when the member got its offsets. A restore changes the value.
         self.history_changes = connection.history.changes
         #: This error is set if a restore of the cluster dropped outcomes. The next ``settled()`` raises it.
         self.dropped: HistoryChangedError | None = None
@@ -203,8 +203,8 @@ class Link(ABC):
         """
         core = self.core
         await self._until(lambda: core.is_assigned or not core.credits.granted)
-        # The first request may overtake the pause. The second is answered once the last records are settled.
-        # Only brokers before release 0.8 send that answer ahead of the records, so for them a third follows.
+        # The first request may overtake the pause, so a second one waits until the last records are settled.
+        # Brokers before release 0.8 answer that request before they send the records, so they need a third.
         for silence in (0.0, 0.0, _SILENCE_SECONDS):
             await asyncio.sleep(silence)
             core.follow_writes()
@@ -242,7 +242,7 @@ class Link(ABC):
             self.core.clear_queue()
         else:
             self.failure = failure
-            # The program learns of the failure only when it asks for more records.
+            # Log the failure now, because the program learns of it only when it asks for more records.
             if self.core.records.open or self.core.records.unconfirmed:
                 text = "group %s: a member has stopped, and its unsettled records are delivered again: %s"
                 logger.error(text, self.core.hello.group, plain(failure.message))

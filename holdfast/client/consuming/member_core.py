@@ -121,17 +121,17 @@ class MemberCore:
         self.leases = LeaseClock(wall_us)
         self._checks_leases = checks_leases
         self._acks: list[Record] = []
-        #: Takes an ack without a call of Python code. ``records`` applies it.
+        #: Queues an ack without running Python code, which is faster. The property ``records`` applies it.
         self.ack = self._acks.append
         self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=not hello.plain)
-        #: The buffered records, each with the states WAITING and BEGUN of their delivery.
+        #: The buffered deliveries, each with its partition and the WAITING and BEGUN states of its records.
         self.queue: deque[tuple[Partition, Hold, Hold, Delivered]] = deque()
         self._at = 0  # This many records of the first entry have been taken.
-        #: The claims that the welcome has granted. None once the connection has its first assignment.
+        #: The claims that the broker's Welcome has granted. It is None after the first assignment.
         self._kept: list[bus_pb2.Holding] | None = []
-        #: The number of records that were not begun when a connection broke, since the last Welcome.
+        #: The number of waiting records that broken connections have dropped since the last Welcome.
         self._dropped = 0
-        #: The slots to name in the next LetGo.
+        #: The wire numbers of the partitions that the next LetGo message gives up.
         self._going: list[int] = []
         #: The number of callers that wait for outcomes to become durable.
         self._awaiting = 0
@@ -168,7 +168,7 @@ class MemberCore:
         if not self.leases.is_valid():
             return UNCONFIRMED
         records, view = self._records, self.view
-        # The full test is slow, and a record that came after the last loss does not need it.
+        # `holds` is slow, so it is skipped for a record that was delivered after the last loss.
         may_be_lost = records.lost_at and records.number_of(record, None) <= records.lost_at
         if may_be_lost and not records.holds(record):
             return Obstacle.LOST
@@ -221,7 +221,8 @@ class MemberCore:
                 if self.credits.limit is not None:
                     self.credits.limit -= 1
                 if records.settled_before:
-                    self.decisions.append(Signal.FLUSH_SOON)  # No outcome will follow to carry the credit.
+                    # No ack will follow that could carry the new credit.
+                    self.decisions.append(Signal.FLUSH_SOON)
                 return record
         return None
 
@@ -256,7 +257,7 @@ class MemberCore:
                     reader.ack(record)
                 if self._at != at or queue[0] is not front or credits.limit is not None:
                     break  # Another task took records, the connection broke, or the application set a limit.
-                # Only time brings new obstacles here. Asking for each record would make this loop 20% slower.
+                # Only expiring leases can stop this loop. Calling `obstacle` for each record would cost 20%.
                 if (view.max_lease_ms or not is_confirmed()) and not self.takes_in_bulk:
                     break
 
@@ -331,7 +332,7 @@ class MemberCore:
         """Give back the buffered records, and from now on those that arrive, which must not overtake them."""
         self.advance(Phase.ENDING)
         if self.hello.plain:
-            self.clear_queue()  # The broker takes them back at the end of the stream.
+            self.clear_queue()  # The broker takes the queued records back when the stream ends.
         else:
             self.release_waiting()
 
@@ -364,9 +365,9 @@ class MemberCore:
     def linger(self) -> float:
         """Return the seconds for which the pending requests wait to be batched, outside an ack interval."""
         if 0 < self.hello.replay.rate * 4 * _REPLAY_LINGER_SECONDS <= self.credits.max_in_flight:
-            # The replay's rate limits its speed, not its credits, so lingering longer does not slow it.
+            # A rate-limited replay does not run out of credits, so its acks can wait longer.
             return _REPLAY_LINGER_SECONDS
-        # With few records in flight the broker may wait for these acks, and each round trip would be longer.
+        # With few records in flight, acks are sent at once, because the broker may be waiting for them.
         return 0.0 if 2 * self.records.open < self.credits.max_in_flight else _LINGER_SECONDS
 
     def greeting(self, now: float, history: bytes = b"") -> bus_pb2.SubscribeRequest:
@@ -401,7 +402,7 @@ class MemberCore:
         if self._going:
             going, self._going = self._going, []
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=going))
-        # A Leave pauses delivery too, so a leaving member sends a pause only if it still gives records back.
+        # A Leave message also pauses delivery, so a leaving member sends a Pause only while it still settles.
         stays = self.phase < (Phase.LEAVING if settles else Phase.WAITS_TO_LEAVE)
         for pause in self.credits.pauses(tells_changes=stays, shrinks=self.hello.key_runs):
             yield bus_pb2.SubscribeRequest(pause=pause)
@@ -494,7 +495,7 @@ class MemberCore:
         view.is_ordered_by_key = definition.ordering == bus_pb2.ORDERING_KEY
         records.in_order = definition.ordering == bus_pb2.ORDERING_PARTITION
         once = definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
-        if records.settled_before != once:  # Semantics never change, so this is a new group.
+        if records.settled_before != once:  # A group's semantics never change, so the group is a new one.
             records.settled_before, records.open = once, 0
             self.clear_queue()
         self.asks_for, self._kept, self._dropped = None, list(welcome.kept), 0
@@ -531,11 +532,11 @@ class MemberCore:
         self.decisions += Signal.PROGRESS, Signal.FLUSH_SOON, assigned
 
     def _lease_timeout(self) -> float:
-        # A broker of release 0.1 names no timeout, and answers no probe.
+        # A broker of release 0.1 sends no ack timeout and answers no probes, so leases are not checked.
         answers = self.view.definition is not None and self.view.definition.ack_timeout_ms
         if self._records.settled_before or not (answers and self._checks_leases):
             return 0.0
-        # A change of the ack timeout reaches a member only as a new heartbeat interval.
+        # The ack timeout is three heartbeat intervals. A member learns of a new timeout only in this way.
         return math.inf if self.hello.plain else 3 * self.view.heartbeat_s
 
     def _renew_leases(self) -> None:
@@ -586,7 +587,7 @@ class MemberCore:
         if self.phase > Phase.ACTIVE:
             self.end()
         if records.settles.acks:
-            self.decisions.append(Signal.FLUSH_SOON)  # Records that were already handled may have come again.
+            self.decisions.append(Signal.FLUSH_SOON)  # The redelivered records may have late acks to send.
         if parts:
             self.decisions.append(Signal.ARRIVED)
 

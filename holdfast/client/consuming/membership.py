@@ -232,7 +232,7 @@ class Membership:
         Raises:
             TransactionRequiredError: the group is an exactly-once one; the record stays as it was.
         """
-        # This method runs for every record, so cheap tests guard its calls.
+        # This method runs for every record, so a cheap test comes before each call that it makes.
         if self._core.view.by_transaction:
             self.check_ack()
         self._core.ack(record)
@@ -389,7 +389,7 @@ class Membership:
         if self.link.closed:
             return
         try:
-            # A member that brokers have refused so far has nothing to settle, and no group to leave.
+            # A member whose joins were all refused has nothing to settle, and no group to leave.
             if self.link.failure is None and self._core.asks_for is None:
                 records = self._core.records
                 idle = not (records.open or records.unconfirmed or records.settled_before)

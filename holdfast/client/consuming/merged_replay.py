@@ -69,7 +69,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         return sum(max(each.log_end_offset - each.next_offset, 0) for each in self._progress.values())
 
     def _begin(self, response: ReplayMessage, address: str) -> None:
-        # The first message has no batches, so keeping its entries keeps no records alive.
+        # Keeping parts of the first message wastes no memory, because that message has no batches.
         self._progress = {(each.topic, each.partition): each for each in response.rest.progress}
         self._total = self._offsets_left()
         if self._gives_bookmarks:
@@ -85,7 +85,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
                 batch.bookmark_after = self._trail.within(
                     self._history_id.hex(), (at.topic, at.topic_id, at.partition)
                 )
-            # A later batch of the message may be damaged, and the retry must not repeat this batch.
+            # Move on now, so that a retry after a damaged later batch does not repeat this batch.
             self._move(at, replayed.next_offset)
             if batch is not None:
                 yield batch
@@ -99,7 +99,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         """Yield the batch that comes next in the log, and how many of its offsets do."""
         left = [each.facts.last_offset + 1 - each.facts.first_offset for each in response.batches]
         order = response.rest.order[:]
-        # A batch stays decoded only until its last record, because it may be far larger than the message.
+        # A decoded batch may be far larger than the message, so it is freed after its last record.
         begun: dict[int, Replayed] = {}
         for index, count in zip(order[::2], order[1::2], strict=True) if order else enumerate(left):
             if index not in begun:

@@ -39,8 +39,8 @@ class RangeSet:
     def add_range(self, first: int, last: int) -> None:
         """Add all from ``first`` to ``last``."""
         firsts, lasts = self._firsts, self._lasts
-        low = bisect_right(lasts, first - 2)  # the first range that touches or follows
-        high = bisect_right(firsts, last + 1)  # one past the last range that touches
+        low = bisect_right(lasts, first - 2)  # This is the first range that touches or follows the new one.
+        high = bisect_right(firsts, last + 1)  # This is the first range beyond the new one.
         if low < high:
             first = min(first, firsts[low])
             last = max(last, lasts[high - 1])

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 _T = TypeVar("_T")
 
-#: Seconds for which records that the application has begun can still be settled after it dropped the handle.
+#: After the application has dropped its handle, it has this many seconds to settle the records it began.
 SETTLE_SECONDS = 30.0
 
 

@@ -19,7 +19,7 @@ from enum import Enum, auto
 
 from holdfast.client.model.verdict import ACK, Verdict
 
-#: (topic, partition)
+#: The topic and the number of a partition.
 Place = tuple[str, int]
 
 
@@ -32,13 +32,13 @@ class State(Enum):
     BEGUN = auto()
     #: The application works on the record, and a new connection claims it.
     CLAIMED = auto()
-    #: The record has an outcome, which waits for the answer to its claim.
+    #: The record has an outcome, which is sent once the broker has answered the record's claim.
     DECIDED = auto()
     #: An earlier record of an ordered partition failed while this one was claimed.
     DROPPED = auto()
     #: A plain subscriber works on the record, and the new connection will deliver it again.
     UNCLAIMED = auto()
-    #: The record was handled, but its lease ended before the ack counted.
+    #: The record was handled, but its lease ended before the broker accepted the ack.
     LATE = auto()
 
 
@@ -46,7 +46,7 @@ class Standing(Enum):
     """Says whether a delivery of a record still counts, or why it does not."""
 
     VALID = auto()
-    #: A seek has ended the lease. Only the leader of that time knows this, so a later leader must get no ack.
+    #: A seek has ended the lease. A later leader would not know of the seek, so it must not get an ack.
     BEFORE_SEEK = auto()
     #: The record has its outcome, or was taken from this member.
     OVER = auto()
@@ -65,7 +65,7 @@ class Obstacle(Enum):
     OUT_OF_ORDER = "is given back, because an earlier record of its key has to come first"
 
 
-#: In Python 3.11, reading a member of an Enum costs as much as a call.
+#: This alias saves time, because in Python 3.11 reading a member of an Enum costs as much as a call.
 UNCONFIRMED = Obstacle.UNCONFIRMED
 
 
@@ -75,7 +75,7 @@ class Ticket:
 
     number: int
     lease: int
-    #: The append times of each batch. They identify a copy of a record that has lost its delivery's number.
+    #: The append times of each batch. They identify a copied record that has lost its delivery's number.
     append_times: list[Sequence[int]] = field(default_factory=list)
 
 
@@ -89,7 +89,7 @@ class Hold:
     since: int
     #: The outcome of a record that is DECIDED.
     verdict: Verdict = ACK
-    #: That outcome was sent over an earlier connection, so it may be stored already.
+    #: The outcome was sent over an earlier connection, so the broker may have stored it already.
     was_sent: bool = False
 
 
@@ -108,8 +108,8 @@ class Partition:
     seek_generation: int | None = None
     #: The number of the last delivery before the last seek.
     sought_at: int = 0
-    #: With ordering by partition, the unanswered nacks by offset. Later records are void until the nack is
-    #: answered or its record is back, because the broker sent them before it knew of the failure.
+    #: The unanswered nacks by offset, if the group is ordered by partition. The broker sent later records
+    #: before it knew of the failure, so they are dropped until the nack is answered or its record returns.
     failed: dict[int, object] = field(default_factory=dict)
 
     def predates_seek(self, ticket: Ticket) -> bool:

@@ -57,7 +57,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
             request.resume.CopyFrom(to_position(resume, "resume").offsets)
         super().__init__(connection, request, topic, timeout, follow=follow)
         self._next: dict[int, int] = {}
-        #: Where the log ended at the time of the call, unless the replay follows.
+        #: The end offset of each partition at the time of the call. A replay that follows does not use them.
         self._stops: dict[int, int] = {}
         self._first_offsets = 0
         self._topic_id = 0
@@ -77,7 +77,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         request = bus_pb2.ReplayRequest()
         request.CopyFrom(self._request)
         going = self._next if self._follow else {p: o for p, o in self._next.items() if o < self._stops[p]}
-        # One partition must be named even when all are done: the broker then confirms the end.
+        # The request must name a partition even if all are done, so that the broker confirms the end.
         going = going or dict([next(iter(self._next.items()))])
         request.ClearField("resume")
         del request.partitions[:]
@@ -92,7 +92,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         return request
 
     def _name_reached(self, request: bus_pb2.ReplayRequest) -> None:
-        # A replay that ends at offsets must not give new records in the place of lost ones.
+        # A bounded replay names its end offsets, so that the broker reports if records before them are lost.
         ends = {} if self._follow else dict(request.end.offsets.offsets)
         for partition, offset in self._next.items():
             reached = ends.get(partition, offset)

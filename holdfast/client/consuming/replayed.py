@@ -32,7 +32,7 @@ class Replayed:
             raise self._corrupt(f"{len(deltas)} append times")
         self._append_times: int | list[int] = [base_us + delta for delta in deltas] if deltas else base_us
         removed = int.from_bytes(facts.removed, "little")
-        # This has a binary digit for each record, because testing a bit of a long number copies the number.
+        # The bits are kept as a string, because testing one bit of a long integer copies the integer.
         self._removed = f"{removed:0{self._columns.count}b}"[::-1] if removed else ""
 
     def take(self, count: int) -> Batch | None:

@@ -34,17 +34,17 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A replay that does not follow always has records to send, so a silence of this length is a failure.
+#: A replay that does not follow is never idle, so a silence of this length means that its broker has failed.
 _SILENCE_SECONDS = 5.0
 #: A replay that follows checks for a new history after this long without a message. Its broker may be left
 #: over from the old history, and would stay silent for ever.
 _IDLE_SECONDS = 10.0
-#: A replay that follows looks for an election this often, and then gives its broker this long to answer.
+#: A replay that follows checks for an election this often. After one, its broker has this long to answer.
 _ELECTION_SECONDS = 1.0
-#: With these errors, a promoted cluster says that it lacks something that the replay has read.
+#: A promoted standby cluster raises these errors if it lacks data that the replay has already read.
 _LACKS = (InvalidArgumentError, UnknownTopicError, UnknownPartitionError)
 
-#: A task that reads ahead puts an event here, which is set while its caller waits for records.
+#: A task that reads ahead stores an event in this variable. The event is set while its caller waits.
 caller_waits: ContextVar[asyncio.Event | None] = ContextVar("caller_waits", default=None)
 
 _Request = TypeVar("_Request", bus_pb2.ReplayRequest, bus_pb2.ReplayMergedRequest)
@@ -105,13 +105,13 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._deadline = 0.0
         #: The last error that a broker sent. It explains a timeout better than a failed connection does.
         self._broker_error: HoldfastError | None = None
-        #: The replay belongs to the history of this moment, because its bounds may be offsets.
+        #: The replay is tied to the cluster's present history, because its bounds may be offsets.
         self._history_changes = connection.history.changes
         #: The history of the last broker that has answered.
         self._history_id = b""
-        #: The version of the log that the replay has read in that history. Only brokers understand it.
+        #: An opaque token from the brokers, which names the version of the log that the replay has read.
         self._log_version = b""
-        #: Exact bounds of event time; brokers promise whole batches only.
+        #: The client applies the exact bounds of event time, because brokers filter only whole batches.
         self._window = event_window(request)
 
     def retry_for_ever(self, subject: str) -> None:

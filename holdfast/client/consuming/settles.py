@@ -48,7 +48,7 @@ class Settles:
         self._nacks: list[Report] = []
         self._releases: list[Report] = []
         self._extensions: list[bus_pb2.Extension] = []
-        #: The slots that get an ack of no record, which brokers answer once their earlier writes are durable.
+        #: The partitions that get an empty ack. A broker answers such an ack once its writes are durable.
         self._empty_acks: list[int] = []
         #: The outcomes that were sent, by the number of their Settle.
         self.unanswered: dict[int, list[Report]] = {}

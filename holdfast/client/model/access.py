@@ -33,7 +33,7 @@ class AccessCheck:
 
     identity: str
     allowed: bool
-    #: What allows it; None: nothing does, or nothing has to.
+    #: The grant that allows the action. It is None if no grant allows it, or if no grant is needed.
     by: Grant | None
     explanation: str
 
@@ -45,7 +45,7 @@ class TokenInfo:
     id: str
     identity: str
     created_at: datetime
-    #: None: never.
+    #: It is None if the token never expires.
     expires_at: datetime | None
     note: str
 

@@ -12,7 +12,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.settings.units import ParsedBacklog
 from holdfast.v1 import topics_pb2
 
-#: Whether a group's limit holds up producers, or why not.
+#: Says whether a group's backlog limit applies to producers, or else why it does not.
 BacklogState = Literal["limits", "no group", "not read", "no members", "unknown"]
 
 _STATES: dict[int, BacklogState] = {

@@ -57,7 +57,7 @@ class Bookmark:
         return _PREFIX + msgspec.json.encode((self.history, dict(self.topics), self.start_us)).decode()
 
 
-#: Gives the bookmark after the record with this offset, within one batch.
+#: This function returns the bookmark after the record at a given offset of one batch.
 BookmarkAfter: TypeAlias = Callable[[int], Bookmark]
 
 

@@ -122,7 +122,7 @@ class StatusView:
         known = [node.status for node in self.nodes if node.status is not None and node.status.leader_id]
         replaced = {history for status in known for history in status.parent_histories}
         known = [status for status in known if status.history not in replaced]
-        # Terms of different histories cannot be compared. A broker that shows no history fits any.
+        # Terms of different histories cannot be compared, so only the most common history counts.
         brokers = Counter(status.history for status in known if status.history)
         most = max(brokers.values(), default=0)
         known = [status for status in known if not status.history or brokers[status.history] == most]
@@ -151,7 +151,7 @@ class StatusView:
         """Return how many more voters may fail before writes stop; None when no leader has answered."""
         leader = self.leader
         if leader is None or not any(member.connected for member in leader.members):
-            return None  # callers without credentials are not told who is connected
+            return None  # Brokers do not tell a caller without credentials who is connected.
         voters = [member for member in leader.members if not member.learner]
         idle = {node.node_id for node in self.nodes if node.foreign or not node.can_store}
         up = sum(member.connected and member.node_id not in idle for member in voters)
@@ -163,7 +163,7 @@ def view_of(nodes: Mapping[str, Node]) -> StatusView:
     view = StatusView([nodes[node_id] for node_id in sorted(nodes)])
     leader = nodes.get(view.leader_id or "")
     if leader is not None and leader.status is not None:
-        # Those that were removed still answer for a while, and those that wait to be added do so already.
+        # Brokers that were removed, or that wait to be added, also answer. They are not members.
         present = {member.node_id for member in leader.status.members}
         for node in view.nodes:
             node.foreign = _has_another_history(node, leader.status)
@@ -182,11 +182,11 @@ def view_of(nodes: Mapping[str, Node]) -> StatusView:
 def _has_another_history(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
     status = node.status
     if status is not None and status.history and leader.history:
-        # After a start from old snapshots, two versions of the log have the same id.
+        # After a start from old snapshots, two different logs can have the same history id.
         is_refused = not status.leader_id and leader.node_id in status.other_histories
         return status.history != leader.history or is_refused
     if status is not None and status.joining:
-        return False  # it was emptied since the leader last heard it
+        return False  # The broker was emptied after the leader last heard from it.
     return node.node_id in leader.other_histories or (
         status is not None and not status.leader_id and leader.node_id in status.other_histories
     )
@@ -239,7 +239,7 @@ def _why_no_leader(view: StatusView) -> str:
         newest = max(with_data, key=lambda status: status.configuration_index)
         voters = {member.node_id for member in newest.members if not member.learner}
         emptied = voters & {status.node_id for status in answers if status.joining and not status.history}
-        # During a founding, the others are empty too, but nothing has been committed that they could lack.
+        # While a cluster is founded, empty voters are normal, because nothing has been committed yet.
         if emptied and len(emptied) * 2 >= len(voters) and any(it.commit_index > 1 for it in with_data):
             return lost_majority_advice(emptied, voters)
     if any(status.waits_for_founding for status in answers):

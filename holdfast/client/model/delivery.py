@@ -28,13 +28,13 @@ class Delivery:
 
     def __init__(self, member: Any, issuer: object, number: int, sent_us: int = 0) -> None:
         self._member = member
-        #: The number means something only to this object, which has counted the deliveries.
+        #: The object that has counted the deliveries. The number is valid only for that object.
         self.issuer = issuer
         self.number = number
         self.sent_us = sent_us
         #: More records wait behind a key of this delivery.
         self.has_backlog = False
-        #: The only record of this delivery may have killed earlier members.
+        #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False
         #: Some records of this delivery may have been with a member that died or fell silent.
         self.follows_loss = False

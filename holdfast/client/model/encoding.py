@@ -114,7 +114,7 @@ def _encoder(kind: Any) -> Callable[[Any], bytes]:
     if kind is Record:
         raise _refused("value is a whole Record: give its .value, and its .key as the key")
     if hasattr(kind, "model_dump_json"):
-        # Aliases are written, because pydantic validates the model by them.
+        # Fields are written under their aliases, because pydantic reads them by their aliases.
         return _without_nan(
             _warning_of_secrets(
                 lambda model: bytes(model.model_dump_json(by_alias=True), "utf-8"),

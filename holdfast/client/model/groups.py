@@ -34,7 +34,7 @@ Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 Ordering: TypeAlias = Literal["partition", "key", "none"]
 OnFilterError: TypeAlias = Literal["skip", "dead_letter"]
 Start: TypeAlias = str | datetime | date | Cut
-#: ``10`` or ``"10/s"`` a second, ``"600/m"`` a minute, ``"5/h"`` an hour, ``"3/90s"`` in 90 seconds.
+#: A rate is a number per second, or text such as ``"10/s"``, ``"600/m"``, ``"5/h"`` or ``"3/90s"``.
 TenantRate: TypeAlias = int | str
 
 
@@ -137,7 +137,7 @@ class GroupDefinition:
         """Return a warning if the group reads a source and the target of a route; otherwise empty text."""
         if not self.reads(route.to) or ROUTE in str(self.where or ""):
             return ""
-        # A pattern that the other side matches as text stands for the topics that both read.
+        # Patterns are tested as if they were names, which finds the overlap of two patterns.
         names = (*route.topics, *_names(self.topics), *route.patterns, *_names(self.patterns))
         source = next((name for name in names if route.reads(name) and self.reads(name)), None)
         if source is None:
@@ -369,7 +369,7 @@ class FoundRecord:
     routed_from: tuple[str, int, int] | None = None
 
 
-#: A record by topic, partition and offset.
+#: Names one record, usually by its topic, partition and offset.
 RecordPlace: TypeAlias = RetryingRecord | tuple[str, int, int]
 
 
@@ -384,7 +384,7 @@ def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus
     if not isinstance(definition.retry, Retry):
         raise _invalid("retry", f"must be a Retry, not {type(definition.retry).__name__}")
     if now_us is None and isinstance(definition.start, str) and is_relative(definition.start):
-        # Members pass no ``now_us``, because their definition must equal the group's on every join.
+        # A member cannot use a relative start, because its definition must be equal on every join.
         raise _invalid(
             "start", f"{definition.start!r} changes with every call; give it to create_group instead"
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.errors import InvalidArgumentError
 
-#: Seconds; the longest delay that can be asked for.
+#: The longest delay in seconds that a handler can ask for.
 MAX_DELAY = 7 * 86_400.0
 
 

@@ -11,7 +11,7 @@ from holdfast.client.model.groups import RetryingRecord, from_retry
 from holdfast.client.model.times import moment
 from holdfast.v1 import monitoring_pb2 as pb
 
-#: Samples of different brokers within such a period are merged.
+#: Samples that different brokers take within one period of this length are merged.
 _PERIOD_US = 10_000_000
 
 
@@ -52,13 +52,13 @@ class Activity:
     samples: tuple[ActivitySample, ...] = ()
     elections: tuple[Election, ...] = ()
     certificates: tuple[tuple[str, datetime], ...] = ()
-    #: The table, the topic and the number of the rows that relays of outboxes have set aside.
+    #: Each entry has an outbox table, a topic, and the number of rows that the relay has set aside.
     set_aside: tuple[tuple[str, str, int], ...] = ()
-    #: The name, the use, the maximum and the remedy of each limit on the cluster's totals.
+    #: Each entry has the name of a cluster-wide limit, its present use, its maximum, and the remedy.
     limits: tuple[tuple[str, int, int, str], ...] = ()
-    #: The table, the topic and the age in seconds of each oldest unpublished row that a relay has reported.
+    #: Each entry has an outbox table, a topic, and the age in seconds of the oldest unpublished row.
     unpublished: tuple[tuple[str, str, float], ...] = ()
-    #: The broker, the name, the subject and the value of each measurement that ``holdfast doctor`` judges.
+    #: Each entry is a measurement for ``holdfast doctor``: the broker, a name, a subject and the value.
     readings: tuple[tuple[str, str, str, float], ...] = ()
 
 
@@ -180,7 +180,7 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
 
 def _merge_samples(period: int, samples: list[pb.ActivitySample]) -> ActivitySample:
     led = [sample for sample in samples if sample.HasField("commit_median_seconds")]
-    # A follower that catches up counts far more than was published, so the leader's sample comes first.
+    # The leader's sample is preferred, because a follower that catches up counts too many records.
     best = led[0] if led else min(samples, key=lambda sample: sample.appended_per_second)
     return ActivitySample(
         moment(period * _PERIOD_US),

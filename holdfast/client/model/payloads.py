@@ -37,7 +37,7 @@ Decoder: TypeAlias = Callable[[bytes], Any]
 _TOLD = 180
 #: The message lists at most this many of pydantic's errors.
 _TOLD_ERRORS = 3
-#: A type built only from these has no typed number field, so its decoder may accept NaN.
+#: A type that consists only of these types has no number field, so its decoder may accept NaN.
 _UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
 
 
@@ -116,7 +116,7 @@ def _decoder_by_tag(kind: Any) -> Decoder:
                 metadata={"field": "payload"},
             )
         names |= one.differences(other)
-    # Tuples can be searched for any JSON value, whereas sets refuse lists and objects.
+    # The tags are kept in tuples, because looking up a list or an object in a set raises an error.
     members = [
         ({name: tuple(each.tags[name]) for name in names & each.tags.keys()}, _json_decoder(each.kind))
         for each in shapes

@@ -14,8 +14,8 @@ from holdfast.text.arguments import read_position
 from holdfast.text.positions import is_relative
 from holdfast.v1 import bus_pb2
 
-#: "earliest", "latest", an offset (of every partition read), offsets by
-#: partition, a time, how long ago, a cut, or the text of one of these, such as "-15m".
+#: A position is "earliest", "latest", one offset for all partitions, offsets by partition, a time, an age, a
+#: cut, or the text of one of these, such as "-15m".
 Place: TypeAlias = str | int | datetime | date | timedelta | Cut | Mapping[int, int]
 TimeBasis: TypeAlias = Literal["record", "append"]
 

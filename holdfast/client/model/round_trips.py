@@ -11,7 +11,7 @@ from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payloads import Decoder, decoder_for
 from holdfast.common.payload_types import core_fields, field_names, needs_pydantic, to_json
 
-#: The keys of dicts can make any number of paths, so only this many answers are remembered.
+#: The cache of answers is bounded, because the keys of dicts can make any number of paths.
 _MAX_PATHS = 10_000
 
 
@@ -54,7 +54,7 @@ def changed_fields(sent: Any, read: Any, path: str) -> Iterator[str]:
     elif isinstance(sent, list | tuple) and isinstance(read, list | tuple) and len(sent) == len(read):
         for pair in zip(sent, read, strict=True):
             yield from changed_fields(*pair, f"{path}[]")
-    # The texts are compared because NaN is unequal to itself, and secrets have their own warning.
+    # The reprs are compared too, because NaN is unequal to itself. Secrets have their own warning.
     elif sent != read and repr(sent) != repr(read):
         yield path
 
@@ -77,7 +77,7 @@ class IgnoredFields:
                 if (key := (type(decoded), path)) not in self._known:
                     if len(self._known) >= _MAX_PATHS:
                         self._known.clear()
-                    # An alias, a validator or an upgrade function may read a field that is not written back.
+                    # Change the field to see if it is read anyway, by an alias, a validator or an upgrade.
                     kept, holder[name] = holder[name], [] if holder[name] is True else [[name]]
                     self._known[key] = self._reads_alike(msgspec.json.encode(stored), value, decoded)
                     holder[name] = kept
@@ -89,7 +89,7 @@ class IgnoredFields:
 
     def _reads_alike(self, altered: bytes, value: bytes, decoded: Any) -> bool:
         try:
-            # A default such as the present time differs between any two reads.
+            # Fields whose default varies, such as the present time, differ between any two reads.
             varying = {*changed_fields(decoded, self._decode(value), "")}
             return varying.issuperset(changed_fields(decoded, self._decode(altered), ""))
         except PayloadError:

@@ -39,7 +39,7 @@ class EventTimes:
     def to_us(self, time: Time) -> int:
         """Convert an event time like ``to_us``."""
         time_us = to_us(time)
-        # As microseconds, such numbers lie in the first four months of 1970, or after the year 5000.
+        # These numbers are probably in another unit: as microseconds, they mean early 1970 or after 5000.
         if (
             (10**8 <= time_us < 10**13 or time_us >= 10**17)
             and isinstance(time, int)

@@ -296,7 +296,7 @@ class Batch:
     ) -> None:
         self.topic = topic
         self.partition = partition
-        # A list has a time for each record of the columns.
+        # This is one time for the whole batch, or a list with a time for each record.
         self._append_times = append_time_us
         self.append_time_us = (
             append_time_us if isinstance(append_time_us, int) else append_time_us[pick[0] if pick else 0]
@@ -377,7 +377,7 @@ class Batch:
                 headers,
                 repeat(subscription),
                 repeat(1),
-                strict=False,  # some columns are one value for all
+                strict=False,  # Some columns repeat one value without end.
             ),
         )
 
@@ -487,19 +487,19 @@ class MemberInfo:
     connected: bool
     match_index: int
     lag_entries: int
-    #: It has or gets all data, and does not vote.
+    #: The broker receives all data, but does not vote.
     learner: bool = False
-    #: The broker that it takes the place of once it votes.
+    #: The id of the broker that this one replaces once it votes.
     replaces: str | None = None
-    #: The site that the cluster has recorded for it.
+    #: The site that the cluster has recorded for the broker.
     site: str = ""
-    #: It is a learner outside the active site.
+    #: The broker is a learner outside the active site.
     standby: bool = False
     #: The age of the oldest log entry that a standby has not confirmed. Only the leader knows it.
     lag_seconds: float | None = None
     #: The size of all entries that a standby has not confirmed. Only the leader knows it.
     lag_bytes: int | None = None
-    #: The standby may also lack entries from before the last election, which those two figures leave out.
+    #: The two lags are lower bounds, because the standby may also lack entries from before the last election.
     lag_is_minimum: bool = False
 
 
@@ -523,16 +523,16 @@ class ClusterInfo:
     data_bytes: int
     quota_bytes: int
     accepting_writes: bool
-    #: It does not vote yet.
+    #: The broker does not vote yet.
     joining: bool = False
-    #: The rules that all brokers follow, and the newest ones that this broker knows.
+    #: The cluster's feature level, and the highest level that this broker supports.
     level: int = 1
     highest_level: int = 1
-    #: Who keeps the level from rising, and why.
+    #: Maps each broker that keeps the feature level from rising to the reason.
     level_blockers: Mapping[str, str] = field(default_factory=dict)
-    #: Until then all brokers can go back to the release before.
+    #: The time at which the level rises. Until then, all brokers can go back to the previous release.
     level_rises_at: datetime | None = None
-    #: The id of the cluster's history in hexadecimal digits, which a restore changes; empty: not known.
+    #: The hexadecimal id of the cluster's history, which a restore changes. It is empty if it is unknown.
     history: str = ""
     #: The broker's setting ``zone``.
     zone: str = ""
@@ -550,7 +550,7 @@ class ClusterInfo:
     configuration_index: int = 0
     #: The median duration of the broker's latest flushes to its disk, or 0 if it is not known.
     flush_seconds: float = 0.0
-    #: The id and the peer address of each copy of a broker that this broker has refused in the last 15 s.
+    #: The id and peer address of each duplicate of a broker that this broker has refused in the last 15 s.
     refused_copies: tuple[tuple[str, str], ...] = ()
 
 

@@ -11,15 +11,15 @@ from holdfast.client.model.times import Duration
 class Outcome(Enum):
     """Names the ways to settle a record."""
 
-    #: Handled.
+    #: The record was handled.
     ACK = "ack"
-    #: Failed: an attempt is charged, and it comes again or has had its last.
+    #: The record failed and uses up an attempt. It is delivered again unless that was its last attempt.
     RETRY = "retry"
     #: Moves the record to the dead-letter topic without a retry.
     REJECT = "reject"
-    #: Set aside; no attempt is charged.
+    #: The record is set aside, and uses up no attempt.
     PARK = "park"
-    #: As if it had not been handed out; no attempt is charged.
+    #: The record is given back as if it had not been delivered, and uses up no attempt.
     RELEASE = "release"
 
 

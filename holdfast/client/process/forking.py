@@ -31,15 +31,15 @@ logger = logging.getLogger("holdfast.client.forking")
 
 #: A fork waits at most this long for the clients to release gRPC, which usually takes milliseconds.
 _STOP_SECONDS = 30.0
-#: After such a wait has failed, forks wait only this long until one succeeds.
+#: After that wait has timed out once, forks wait only this long, until a wait succeeds again.
 _RETRY_SECONDS = 1.0
 #: The fork and the calls that wait for it check their conditions at this interval.
 _POLL_SECONDS = 0.002
-#: gRPC usually stops within this time. A worker's many forks wait so long before they search its large heap.
+#: gRPC usually stops within this time. Only then does a forking worker search its heap for gRPC's users.
 _USUAL_SECONDS = 0.1
-#: A fork waits at most this long for a member that it has disconnected, and for one that was away already.
+#: A fork waits this long for a member to rejoin: first if the fork disconnected it, then if it was away.
 _REJOIN_SECONDS, _JOIN_SECONDS = 5.0, 0.25
-#: The next fork leaves the clients connected for as long as the members took to return, at most this long.
+#: Between two forks, clients stay connected for as long as their members took to rejoin, up to this limit.
 _LONGEST_PAUSE = 1.0
 
 
@@ -71,7 +71,7 @@ class Connected(Protocol):
 class Member(Protocol):
     """Describes the stream of a group's member."""
 
-    #: The member wants a stream, and has none that the broker has answered.
+    #: The member wants a stream, but no broker has answered yet.
     is_away: bool
 
     @property
@@ -89,7 +89,7 @@ class Forks:
         self._connections: WeakSet[Connected] = WeakSet()
         self._clients: WeakSet[Threaded] = WeakSet()
         self.members: WeakSet[Member] = WeakSet()
-        #: The threads that disconnect clients for a fork, in the order of their turns.
+        #: The threads that want to fork, in the order in which they may disconnect the clients.
         self._turns: list[int] = []
         #: The members that the current fork waits for, and for how many seconds.
         self._awaited: dict[Member, float] = {}
@@ -100,7 +100,7 @@ class Forks:
         #: A client has been open since the last fork, so its gRPC objects may still exist.
         self._used = False
         self._patience = _STOP_SECONDS
-        #: What the child of the current fork inherits, and what this process has inherited.
+        #: The state of gRPC that the next child inherits, and the state that this process has inherited.
         self._left = self._inherited = grpc_core.Remains()
         self._kept: list[object] = []
 
@@ -148,7 +148,7 @@ class Forks:
                 self.under_way.append(None)
             if self._used:
                 self._used = bool(self._connections)
-                # A collection in another thread could be in the middle of gRPC's shutdown at the fork.
+                # Garbage collection in another thread could be shutting gRPC down at the moment of the fork.
                 with CollectorPause():
                     self._stop_grpc()
                 poller.warn_if_ordinary()
@@ -187,8 +187,8 @@ class Forks:
         closed, search_after = time.monotonic(), _USUAL_SECONDS if self._awaited else 0.0
         while time.monotonic() < deadline:
             polled = poller.is_running()
-            # The thread that frees the last call still holds a lock of gRPC when the poller has ended, and
-            # a child would wait for that lock forever. After one more turn, each loop has released it.
+            # When the poller has ended, the thread that frees the last call may still hold a gRPC lock, for
+            # which a child would wait forever. One more turn of each event loop releases the lock.
             for client in threads.values():
                 client.try_run(asyncio.sleep(0), deadline - time.monotonic())
             waited = time.monotonic() - closed

@@ -24,7 +24,7 @@ _SYNC_USERS = {_CYGRPC.Channel, _CYGRPC.Server}
 #: Names of gRPC's own threads. The fork handlers start the timer's thread again in a child.
 _TIMER = "grpc_global_tim"
 _THREADS = frozenset(("event_engine", "lifeguard", _TIMER, "grpc_shutdown"))
-#: gRPC skips some fork handlers during a call. Before 1.80, the child then shares its parent's epoll set.
+#: gRPC skips some fork handlers during a call. Before 1.80, a child then shares its parent's epoll set.
 _NEEDS_ALL_HANDLERS = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80)
 #: A new thread sets its own name, so a child waits this long for the timer's name to appear.
 _NAMING_SECONDS = 5.0
@@ -53,7 +53,7 @@ class Remains:
         deadline = time.monotonic() + _NAMING_SECONDS
         while self.needs_handlers and _TIMER not in (names := _threads()):
             if time.monotonic() >= deadline:
-                if names:  # Without any thread, gRPC has shut down since the fork, and starts afresh.
+                if names:  # If no thread is left, gRPC has shut down and can start afresh.
                     self.fault = "during another library's gRPC call, with a grpcio older than 1.80"
                 break
             time.sleep(0.01)
@@ -82,13 +82,13 @@ def is_stopping(loops: Sequence[object], waited: float, search_after: float) -> 
             return False
         kinds = _SYNC_USERS
     if not (users := _find(kinds)):
-        # The core stops its timer when its shutdown begins, and that always ends.
+        # A stopped timer thread means that gRPC's shutdown has begun, and a shutdown always ends.
         return waited < _HIDDEN_USER_SECONDS or not (poller.is_running() or _TIMER in _threads())
     return all(_is_channel_of(loops, each) and each.closed() for each in users)
 
 
 def _find(kinds: set[type]) -> list[Any]:
-    # Another metaclass may be unhashable.
+    # Classes with a custom metaclass are skipped, because they may be unhashable.
     return [each for each in gc.get_objects() if type(type(each)) is type and type(each) in kinds]
 
 
@@ -99,7 +99,7 @@ def _is_channel_of(loops: Sequence[object], user: object) -> bool:
 
 def _threads() -> set[str]:
     """Return the names of the running threads of gRPC's core."""
-    # While one list is read, the last listed thread may start the thread of the shutdown and end.
+    # The threads are listed twice, because a thread may start another one and end during one listing.
     return _list_threads() or _list_threads()
 
 

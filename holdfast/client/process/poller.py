@@ -54,7 +54,7 @@ class _Poller:
         try:
             self._target()
         finally:
-            del self._target  # It refers to all event loops that have used gRPC.
+            del self._target  # The target keeps alive all event loops that have used gRPC.
             self._alive.release()
 
     def start(self) -> None:

@@ -13,7 +13,7 @@ import sys
 import time
 from typing import Protocol
 
-#: A program waits at most this long for brokers if it leaves its client by an exception, or never closes it.
+#: On an exception, or at an exit with an open client, a program waits at most this long for the brokers.
 LAST_SECONDS = 5.0
 
 

@@ -13,7 +13,7 @@ from holdfast.errors import HoldfastError, OverloadedError
 
 _V = TypeVar("_V")
 
-#: A reader fails when more than this many bytes of changes wait for it and further changes arrive.
+#: A reader fails if new changes arrive while more than this many bytes of changes wait for it.
 MAX_WAITING_BYTES = 256 << 20
 #: The approximate memory of a change beside its key and value.
 _CHANGE_BYTES = 128

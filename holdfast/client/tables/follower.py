@@ -22,9 +22,9 @@ from holdfast.errors import HistoryChangedError, HoldfastError, OffsetOutOfRange
 
 logger = logging.getLogger(__name__)
 
-#: An idle broker confirms this often that the table is current, so a broker that is cut off is left.
+#: An idle broker confirms this often that the table is current, so the client notices a cut-off broker.
 _HEARTBEAT_MS = 5_000
-#: A longer silence on one connection means that this process stood still, or that the broker is older.
+#: A longer silence on one connection means that this process was paused, or that the broker is too old.
 _SILENCE_US = 3 * _HEARTBEAT_MS * 1000
 _RELOAD_PAUSE_SECONDS = 0.1
 

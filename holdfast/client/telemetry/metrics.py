@@ -20,7 +20,7 @@ _Attributes = dict[str, str | int]
 #: A counter has at most this many series. Further ones share an overflow series, as in the SDK.
 _MOST = 2_000
 _OTHERS: frozenset[tuple[str, str | int]] = frozenset({("otel.metric.overflow", True)})
-#: The metric of an outbox ends if no relay has read the table for these seconds, so that an alert notices.
+#: An outbox's metric disappears if no relay has read the table for this long, so that an alert can fire.
 _OUTBOX_SECONDS = 120
 
 

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import Span, Tracer
 
-#: At most this many publishes outside a span begin a trace in each tenth of a second, because a span costs as
+#: Publishes outside any span start at most this many traces in a tenth of a second, because one span costs as
 #: much as ten publishes.
 _ROOTS = 100
-#: After more than ``_FLOOD`` such publishes in a tenth of a second, the lower limit applies, to save CPU.
+#: After ``_FLOOD`` publishes outside a span in a tenth of a second, the lower limit applies, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
 
 
@@ -47,8 +47,8 @@ class PublishSpans:
         self._tracer = _tracer() if enabled else None
         self._roots = _ROOTS
         self._outside = 0
-        #: These fields cache the last publish's context, its records' headers if its span is not sampled, and
-        #: whether it has a span.
+        #: These fields cache three facts about the last publish: its context, the headers for its records if
+        #: its span is not sampled, and whether it has a span.
         self._context: Context | None = None
         self._headers: Headers | None = None
         self._within: bool = False

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from holdfast.common.backoff import doubled
 from holdfast.errors import HoldfastError, OverloadedError, StorageFullError, UnavailableError
 
-#: A requested wait is capped at these seconds, because the broker may be wrong, or newer than this client.
+#: A broker's requested wait is capped at this many seconds, in case the broker asks for far too much.
 _LONGEST_HINT = 30.0
 
 

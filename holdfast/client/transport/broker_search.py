@@ -31,10 +31,10 @@ from holdfast.v1.methods import Cluster
 _PATIENCE_SECONDS = (4.0, 16.0)
 #: A status call waits this long for an election. A fallback broker is accepted after the same time.
 _WAIT_SECONDS = 1.0
-#: It is accepted after this time if its leader is newly elected, and so alive, but has no connection.
+#: A fallback broker is accepted sooner if the client cannot connect to a newly elected, and so live, leader.
 _UNREACHED_SECONDS = 0.4
-#: A broker that is down or of an earlier release ends a call at once. The pause before the next call is a
-#: share of the time already searched, within these bounds, so that a short outage's end is noticed quickly.
+#: A broker that is down or of an earlier release ends a call at once. The client then pauses for a share of
+#: the time that it has searched, within these bounds, so that it notices the end of a short outage quickly.
 _PAUSE_SECONDS = (0.02, 0.25)
 _PAUSE_SHARE = 0.25
 
@@ -178,7 +178,7 @@ class BrokerSearch:
     def _wait(self, status: ClusterStatus) -> float:
         """Return how long to look for the leader that a status names, before a follower is accepted."""
         is_new = self._term is not None and status.term > self._term
-        # A former address is often silent, so no call to it has failed yet.
+        # Test for a connection, not a failure: calls to an outdated address often hang instead.
         is_unreached = any(each.address == status.leader_address and not each.reached for each in self._polls)
         return _UNREACHED_SECONDS if is_new and is_unreached else _WAIT_SECONDS
 

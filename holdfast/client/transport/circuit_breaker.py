@@ -32,7 +32,7 @@ class CircuitBreaker:
         self._failed = 0
         self._pause = _FIRST
         self._until = float("-inf")
-        #: One call was let through after a pause.
+        #: The breaker has let one trial call through after a pause.
         self._trying = False
         #: The number of times that the breaker has opened.
         self.openings = 0

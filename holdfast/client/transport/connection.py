@@ -53,9 +53,9 @@ from holdfast.v1.methods import Cluster, Method
 
 logger = logging.getLogger(__name__)
 
-#: Longest a single try of a call may take, so that one hung broker does not eat the deadline.
+#: The timeout of one attempt of a call, so that one hung broker does not use up the whole deadline.
 _TRY_SECONDS = 4.0
-#: No retry begins with less time left, because its timeout would hide the real error.
+#: A retry needs at least this much time before the deadline, or its timeout would hide the real error.
 _LEAST_TRY_SECONDS = 0.1
 #: If calls to the leader fail, the client searches this long for a follower to forward them.
 _FOLLOWER_SECONDS = 1.0
@@ -68,11 +68,11 @@ _FAREWELL_SECONDS = 5.0
 #: Only this many members of a client leave at once. A broker's gRPC has one queue for the messages of all
 #: streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
-#: A discovered address of another cluster is asked again after this time: its broker may have been replaced.
+#: An address that led to another cluster is tried again after this time, in case its broker was replaced.
 _FOREIGN_SECONDS = 30.0
-#: A new client waits this long to learn whether a standby that its broker cannot reach was promoted.
+#: If its broker cannot reach a standby, a new client waits this long to learn if the standby was promoted.
 _PROMOTION_SECONDS = 0.5
-#: Calls with these prefixes are retried in a new history. Other calls may name offsets, or remove data.
+#: Only calls with these prefixes are retried after a restore. Other calls may name offsets or remove data.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
 
 _Request = TypeVar("_Request", bound=Message)
@@ -123,8 +123,8 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        #: The latest searches. The key is None for the leader, or the failing leader that a follower
-        #: replaces.
+        #: The latest searches. The key is None in a search for the leader. In a search for a follower, the
+        #: key is the failing leader.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         self.near = NearBroker(options.zone, lambda: self.endpoints, self._accept)
@@ -143,7 +143,7 @@ class Connection:
         self._history_watch = HistoryWatch(self.history, self._move_to)
         #: Discovered addresses that lead to another cluster, and until when they are not used.
         self._foreign: dict[str, float] = {}
-        #: The brokers that may be promoted, or have been.
+        #: The standby brokers, which may be promoted or have been promoted.
         self._standbys: set[str] = set()
         self._dropping: set[asyncio.Task[None]] = set()
         self._closed = False
@@ -196,7 +196,7 @@ class Connection:
         check_threads()
         self.loop = asyncio.get_running_loop()
         FORKS.add(self)
-        # Clients with the same list spread over its brokers.
+        # The shuffle spreads clients that have the same list of addresses over all brokers.
         seeds = list(self._seeds)
         self.effects.shuffle(seeds)
         for address in seeds:
@@ -291,7 +291,7 @@ class Connection:
                 delay = backoff.delay(error)
                 if loop.time() + delay + _LEAST_TRY_SECONDS >= deadline:
                     if no_leader is not None and error.reason == UnavailableError.reason:
-                        # The lack of a leader explains more than one unreachable broker does.
+                        # An earlier "no leader" error tells the user more than one unreachable broker does.
                         raise no_leader from None
                     raise
             await asyncio.sleep(delay)
@@ -393,7 +393,7 @@ class Connection:
         if isinstance(error, NoLeaderError) and hint in self._endpoints:
             self._preferred = self._endpoints[hint]
         elif self._preferred is endpoint and (_blames_broker(error) or isinstance(error, StorageError)):
-            # A call that met damage is not retried, but the next one may find an intact copy elsewhere.
+            # A call that hit damaged data is not retried, but the next call goes to another broker's copy.
             self._preferred = self.after(endpoint)
 
     def after(self, endpoint: Endpoint) -> Endpoint:
@@ -419,7 +419,7 @@ class Connection:
         except DeadlineExceededError as error:
             raise NoLeaderError(error.message) from None
         found = await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
-        if not found.verified:  # The broker was dropped while the search ended.
+        if not found.verified:  # The client dropped this broker just as the search ended.
             raise NoLeaderError(found.foreign().message)
         self._leader = found
         return found
@@ -469,7 +469,7 @@ class Connection:
         """Join the search that is under way, or begin one."""
         search = self._searches.get(instead_of)
         if search is None or search.over:
-            # The leader may not be reachable from here, behind a proxy for instance.
+            # A follower is the fallback, because the leader may be unreachable, for example behind a proxy.
             search = self._searches[instead_of] = BrokerSearch(
                 endpoints,
                 wanted,
@@ -704,5 +704,5 @@ def _loop_time() -> float:
 def _blames_broker(error: HoldfastError) -> bool:
     """Tell whether another broker might succeed where this error occurred."""
     if "archived_offset" in error.metadata:
-        return False  # An outage of the archive must not turn publishes away from the leader.
+        return False  # An outage of the archive is no reason to move publishes away from the leader.
     return error.retriable and not isinstance(error, OverloadedError | StorageFullError)

@@ -47,7 +47,7 @@ class Credentials:
         self.call_options: dict[str, Any] = {}
         self.version = 0
         self.accepted = False
-        #: The version that brokers have refused as expired, and when they first did.
+        #: The version of the credentials that brokers refused as expired, and the time of the first refusal.
         self._expired: tuple[int, float] | None = None
         #: The last error in reading the files, and whether that error has been logged.
         self._complaint, self._complained = "", False

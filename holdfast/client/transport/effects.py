@@ -66,7 +66,7 @@ class Effects:
     process_name: Callable[[], str] = lambda: f"{socket.gethostname()}:{os.getpid()}"
     observer: Observer | None = None
     look_seconds: float = 10.0
-    #: False where a test moves the clock, which would look like a pause of the process.
+    #: A test that moves the clock sets this to False, because a jump would look like a paused process.
     checks_leases: bool = True
 
 

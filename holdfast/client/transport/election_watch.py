@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.single_flight import FRESH_SECONDS
 
-#: The caller that begins a call waits so long for its answer; later callers find it.
+#: The caller that starts a status call waits this long for the answer. Later callers use the stored answer.
 _ANSWER_SECONDS = 0.1
 
 
@@ -25,7 +25,7 @@ class ElectionWatch:
     def __init__(self, ask: Callable[[Endpoint, int], Awaitable[bool]]) -> None:
         self._ask = ask
         self._calls: dict[tuple[Endpoint, int], asyncio.Task[None]] = {}
-        #: By address: the highest term after which a broker is known to have been elected.
+        #: Maps a broker's address to the highest term after which the broker is known to have been elected.
         self._elected_after: dict[str, int] = {}
 
     async def elected(self, endpoints: Iterable[Endpoint], than: int) -> bool:
@@ -60,7 +60,7 @@ class ElectionWatch:
                     than, self._elected_after.get(endpoint.address, 0)
                 )
             else:
-                # A broker that is away, or of an earlier release, answers at once.
+                # A broker that is down or of an earlier release answers at once, so pause before retrying.
                 await asyncio.sleep(began + FRESH_SECONDS - now())
         finally:
             del self._calls[endpoint, than]

@@ -84,7 +84,7 @@ class Endpoint:
         self._credentials = credentials
         #: Calls reach a leader that may be of release 0.1; see ``first_protocol.py``.
         self.first_protocol = False
-        #: The broker leads in the highest term that a broker has named.
+        #: The broker is the leader of the highest term that the client has seen.
         self.leads = False
         self._trust = TrustCheck(address, credentials)
         self._connect = connect

@@ -30,13 +30,13 @@ from holdfast.v1 import errors_pb2
 DOMAIN = "holdfast"
 _DETAILS_KEY = "grpc-status-details-bin"
 
-#: For statuses without our details: from gRPC itself, a proxy, a foreign server.
+#: Maps gRPC's status codes to errors, for failures that gRPC itself, a proxy or another server reports.
 _BY_CODE: dict[grpc.StatusCode, type[HoldfastError]] = {
     grpc.StatusCode.UNAVAILABLE: UnavailableError,
     grpc.StatusCode.DEADLINE_EXCEEDED: DeadlineExceededError,
     grpc.StatusCode.CANCELLED: UnavailableError,
     grpc.StatusCode.ABORTED: OutcomeUnknownError,
-    # gRPC's own: a write that raced with the end of its stream, a reset stream.
+    # gRPC reports this itself, for a reset stream or for a write that raced with the end of its stream.
     grpc.StatusCode.INTERNAL: UnavailableError,
     # A proxy's error page ends a stream with this code.
     grpc.StatusCode.UNKNOWN: UnavailableError,
@@ -47,14 +47,14 @@ _BY_CODE: dict[grpc.StatusCode, type[HoldfastError]] = {
     grpc.StatusCode.PERMISSION_DENIED: PermissionDeniedError,
 }
 
-#: gRPC's words for an answer that is plain HTTP. A broker never sends one.
+#: gRPC's message for an answer in plain HTTP. A broker never sends such an answer.
 _HTTP_STATUS = re.compile(r"Received http2 header with status: (\d+)")
 _ERROR_PAGE = "Data frame with END_STREAM flag"
-#: gRPC's words for a write to a stream that the other side has ended.
+#: gRPC's message for a write to a stream that the other side has ended.
 _WRITE_FAILED = "Internal error from Core"
 _BODY_LIMIT = "nginx needs `client_max_body_size 0`"
 
-#: After these the request may or may not have taken effect.
+#: After one of these errors, the request may or may not have taken effect.
 _UNCERTAIN = (OutcomeUnknownError, DeadlineExceededError, ClosedError, InternalError)
 
 
@@ -66,7 +66,7 @@ def from_rpc(error: grpc.aio.AioRpcError, where: str) -> HoldfastError:
     code = error.code()
     text = error.details() or code.name
     if answer := _proxy_answer(code, error.details() or ""):
-        # A proxy also answers 403 or 404 while it is reconfigured, so no such answer ends a reader for good.
+        # The error is retriable, because a proxy may answer 403 or 404 only while it is being reconfigured.
         return UnavailableError(
             f"a proxy or web server at {where} answered instead of a broker: {answer}",
             metadata={"address": where},
@@ -74,7 +74,7 @@ def from_rpc(error: grpc.aio.AioRpcError, where: str) -> HoldfastError:
     if text == _WRITE_FAILED:
         text = f"the broker ended the stream, or a proxy in front of it did ({_BODY_LIMIT})"
     if code is grpc.StatusCode.UNAVAILABLE:
-        # "failed to connect to all addresses; last error: UNKNOWN: …: Connection refused"
+        # gRPC's text looks like "failed to connect to all addresses; last error: …: Connection refused".
         why = text.removesuffix(": OK").rpartition(": ")[2] if "failed to connect" in text else text
         return UnavailableError(f"broker {where} is not reachable: {why}", metadata={"address": where})
     if code is grpc.StatusCode.UNIMPLEMENTED:
@@ -154,7 +154,7 @@ def _from_status(status: status_pb2.Status) -> HoldfastError | None:
     if not named:
         return None
     if info.reason not in BY_REASON and retry_after_ms is not None:
-        # A newer broker's reason: what matters is that it says "try again".
+        # The reason is unknown and so comes from a newer broker, but the retry hint makes it retriable.
         return UnavailableError(status.message, metadata=dict(info.metadata), retry_after_ms=retry_after_ms)
     return from_reason(
         info.reason, status.message, metadata=dict(info.metadata), retry_after_ms=retry_after_ms

@@ -15,7 +15,7 @@ from holdfast.settings.wire import read_field
 from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
 from holdfast.v1.methods import Cluster
 
-#: The client polls this often, at this interval, because a new cluster reaches its level within moments.
+#: The client checks the level this many times, with this pause, because a new cluster soon raises its level.
 _LOOKS = 30
 _PAUSE_S = 0.1
 

@@ -19,7 +19,7 @@ from holdfast.v1.methods import Method
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
 
-#: If one of three brokers is dead, all of these connections lead to it once in 40 million calls.
+#: If one of three brokers is dead, the chance that this many connections all lead to it is 1 in 40 million.
 _CONNECTIONS = 16
 _NEXT_CONNECTION_SECONDS = 0.15
 

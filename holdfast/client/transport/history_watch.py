@@ -19,7 +19,7 @@ from holdfast.client.transport.tasks import cancel, log_crash
 from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
 from holdfast.v1.methods import Cluster
 
-#: A given broker that does not answer within this time counts as gone.
+#: A broker at an address that the user gave counts as gone if it does not answer within this time.
 _ANSWER_SECONDS = 2.0
 #: Brokers of the known history have this long to elect a leader, before the client leaves them.
 _ELECTION_SECONDS = 5.0
@@ -73,7 +73,7 @@ class HistoryWatch:
             known = [status for status in heard if history.matches(status)]
             new = [status for status in heard if status.leader_id and not history.matches(status)]
             stays = not new or any(status.leader_id for status in known)
-            # An empty broker, which waits to be added to the restored cluster, elects nobody.
+            # Only brokers of the known history can elect a leader. An empty broker only waits to be added.
             may_elect = any(status.history == self._history.id for status in known)
             if not stays and (not may_elect or now() - began >= _ELECTION_SECONDS):
                 await self._move(new[0], statuses)

@@ -8,7 +8,7 @@ from holdfast.v1.cluster_pb2 import ClusterStatus
 
 logger = logging.getLogger(__name__)
 
-#: A deposed leader steps down within an election timeout, so one that lasts for so many seconds is real.
+#: A deposed leader steps down within an election timeout, so a leader that lasts this many seconds is real.
 _OUTLIVED_AFTER = 3.0
 
 
@@ -21,7 +21,7 @@ class KnownTerm:
 
     def __init__(self) -> None:
         self.number = 0
-        #: A broker that kept its disk goes on reporting this term, but without a leader.
+        #: The last term that was given up. A broker that kept its disk still reports it, without a leader.
         self._outlived = 0
         self._doubted_since: float | None = None
 

@@ -21,7 +21,7 @@ class Channel:
         #: The cached callables of unary methods, by path.
         self.unary: dict[str, Any] = {}
         self.calls = 0
-        #: The keys are the streams on this channel. A set would have no fixed order for the simulator.
+        #: This dict is an ordered set of the channel's streams, because the simulator needs a fixed order.
         self.streams: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
 
     async def close(self, grace: float | None) -> None:

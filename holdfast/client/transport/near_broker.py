@@ -16,9 +16,9 @@ from holdfast.v1.methods import Cluster
 
 logger = logging.getLogger(__name__)
 
-#: A search waits so long for each broker's status.
+#: A search waits this long for each broker's status.
 _ANSWER_SECONDS = 1.0
-#: A search that found nothing is repeated after so long, and a broker that failed is avoided for so long.
+#: A search that found no broker is repeated after this time. A failed broker is avoided for this time too.
 _RETRY_SECONDS = 10.0
 
 

@@ -15,7 +15,7 @@ from holdfast.v1 import cluster_pb2
 from holdfast.v1.methods import Cluster
 
 _PROBE_SECONDS = 0.5
-#: A status call waits for an election for up to so long.
+#: A status call waits at most this long for an election.
 _WATCH_SECONDS = 60.0
 
 

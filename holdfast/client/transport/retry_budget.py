@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-#: The tokens that a client earns per second, and the most that it can save up in this way.
+#: A client earns this many tokens per second. By waiting, it can also save up at most this many.
 PER_SECOND = 10.0
 _SAVED = 100.0
 #: Answers earn up to this many tokens, which is enough to retry all calls in flight when a leader is lost.

@@ -16,15 +16,15 @@ from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import Delays, EventBus, Method
 
-#: Together these keep a request near 1 MiB. A larger transaction goes alone, so that it delays no small one.
+#: These limits keep a request near 1 MiB. A larger transaction is sent singly, so it delays no small one.
 _MAX_TRANSACTIONS = 64
 _MAX_TRANSACTION_BYTES = 16 << 10
-#: While so many transactions are in flight, new ones wait for their results, at most for the linger time.
+#: While this many transactions are in flight, new ones wait for the results, at most for the linger time.
 _BUSY = 4
 _LINGER_SECONDS = 0.01
-#: After the last of those results, their callers have this time to add their next transactions.
+#: After the last result has arrived, its callers get this long to add their next transactions.
 _JOIN_SECONDS = 0.001
-#: After a broker or a proxy has refused a shared request, transactions go alone for so long.
+#: After a broker or a proxy has refused a shared request, transactions are sent singly for this long.
 _ALONE_SECONDS = 10.0
 _DENIED = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED)
 
@@ -42,7 +42,7 @@ class SharedRequests:
 
     def __init__(self, history: KnownHistory) -> None:
         self._history = history
-        #: The requests that are not sent yet, by broker and by the number of changes of the history.
+        #: The transactions that are not sent yet, by broker and by the value of ``KnownHistory.changes``.
         self._unsent: dict[tuple[Endpoint, int], list[_Try]] = {}
         self._under_way = 0
         self._alarm = Alarm(self._flush)
@@ -90,7 +90,7 @@ class SharedRequests:
     def _start(self, endpoint: Endpoint, changes: int, tries: list[_Try]) -> None:
         for first in range(0, len(tries), _MAX_TRANSACTIONS):
             part = tries[first : first + _MAX_TRANSACTIONS]
-            # A request must not name a new history, because its offsets belong to the old one.
+            # No shared request is sent after a restore, because its offsets belong to the old history.
             if len(part) == 1 or changes != self._history.changes or endpoint.closed:
                 _answer_rest(part, None)
                 continue
@@ -102,7 +102,7 @@ class SharedRequests:
                 task = asyncio.create_task(
                     self._receive(endpoint.stream(EventBus.TransactMany, request), part)
                 )
-            except UnavailableError:  # The process forks, and single calls wait for that.
+            except UnavailableError:  # The process is forking. Single calls know how to wait for a fork.
                 _answer_rest(part, None)
                 continue
             self.tasks[task] = None

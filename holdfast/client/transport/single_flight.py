@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-#: What was seen so many seconds ago is not looked for again.
+#: An answer that is at most this many seconds old is used again, instead of sending a new request.
 FRESH_SECONDS = 0.25
 
 

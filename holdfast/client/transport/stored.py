@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from holdfast.codec.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2, records_pb2
 
-#: Responses that begin with a smaller batch are parsed faster by protobuf, copies and all.
+#: Protobuf is faster, despite its copies, for a response whose first batch is smaller than this.
 _OPEN_BYTES = 16 << 10
 
 _TEXT = 0x0A
-#: The tags of the topic, the append times and the removed records, which a length follows.
+#: The tags of the length-prefixed fields: the topic, the append times and the removed records.
 _SIZED = frozenset((_TEXT, 0x42, 0x4A))
 _NUMBERS = frozenset((0x10, 0x18, 0x20, 0x28, 0x30))
 

@@ -131,7 +131,7 @@ class Survey:
             elif answer.code not in (grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED):
                 unready[node.node_id] = "is unreachable"
             elif node.lag is None or node.lag > _LAG_OF_A_BUSY_FOLLOWER:
-                # A broker before release 0.4 has no such check. Its leader knows how far it has come.
+                # A broker before release 0.4 has no readiness check, so its lag at the leader decides.
                 unready[node.node_id] = "has not caught up"
         return unready
 

@@ -23,18 +23,18 @@ from holdfast.text.plain_text import plain
 if TYPE_CHECKING:
     from cryptography import x509
 
-#: For a look at a broker, and between two of them. A caller waits, who may have other brokers to turn to.
+#: The timeout of a test connection to a broker, and the pause between two. Both are short, as a call waits.
 _LOOK_SECONDS = 1.0
 _AGAIN_SECONDS = 1.0
-#: After a look at somebody who did not answer.
+#: The pause before the next test connection if the broker did not answer.
 _SILENT_SECONDS = 5.0
-#: Of gRPC, when somebody was there and did not get on with us.
+#: Matches gRPC's messages for a server that was reached, but with which the handshake failed.
 _HANDSHAKE = re.compile(
     r"failed to connect.*(socket closed|reset|handshake|verification|check peer|peer certificate)",
     re.IGNORECASE | re.DOTALL,
 )
 
-#: OpenSSL's numbers (``X509_V_ERR_...``).
+#: OpenSSL's codes for these verification errors (``X509_V_ERR_...``).
 _NOT_YET, _EXPIRED, _SELF_SIGNED = 9, 10, 18
 _UNKNOWN_ISSUER = (19, 20, 21)
 _OTHER_NAME = (62, 64)
@@ -234,7 +234,7 @@ async def _connect(address: str, context: ssl.SSLContext) -> _Seen:
             names=tuple([value for _, value in names]),
             serves_clients=writer.get_extra_info("ssl_object").selected_alpn_protocol() == "h2",
         )
-        with suppress(OSError):  # an alert is an answer, too
+        with suppress(OSError):  # A TLS alert raises OSError here, and also counts as an answer.
             if found.serves_clients and await reader.read(1):
                 return found._replace(speaks=True)
         return found

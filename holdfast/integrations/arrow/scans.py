@@ -105,7 +105,7 @@ def scan(
     replay = partial(
         bus.replay_batches, topic, start=start, end=end, skip_redriven=skip_redriven, join=True, **options
     )
-    # Query engines wrap the errors of a stream, so a wrong topic or position is better reported here.
+    # Read once now, so that a wrong topic or position raises here. Query engines would wrap the error.
     next(replay(where=None, on_progress=None, on_caught_up=None), None)
     if end is cut:
         return Scan(replay, new_rows)

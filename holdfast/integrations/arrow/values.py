@@ -103,10 +103,10 @@ def _for_type(kind: Any) -> Converter:
         cells = [to_cell(decode(value)) if value else None for value in values]
         try:
             return pa.array(_to_builtins(cells), column)
-        except TypeError:  # The dump cannot keep dates as values, and also turn them into text as keys.
+        except TypeError:  # Dates that are keys of a dict must be converted to text first.
             return pa.array(_to_builtins([*map(cell_reader(column, {}), cells)]), column)
 
-    # In small steps, the decoded objects are freed before the garbage collector visits them.
+    # Small steps free the decoded objects before the garbage collector has to visit them.
     return Converter(column, convert, step=256)
 
 
@@ -153,7 +153,7 @@ def _with_pydantic(kind: Any) -> tuple[pa.DataType, Callable[[Any], Any]]:
 
         def generate_inner(self, schema: Any) -> Any:
             found = super().generate_inner(schema)
-            # The model's settings for JSON do not apply either.
+            # Values keep their Python types here, so the model's JSON settings do not apply.
             is_plain = schema["type"] in _PYTHON_FORMATS and "serialization" not in schema
             return {"type": "string", "format": _PYTHON_FORMATS[schema["type"]]} if is_plain else found
 
@@ -185,7 +185,7 @@ def _for_schema(schema: pa.Schema) -> Converter:
     parsing = pyarrow.json.ParseOptions(schema, newlines_in_values=True, unexpected_field_behavior="ignore")
 
     def convert(values: list[bytes]) -> pa.Array:
-        # Arrow's parser makes no row of a blank value and two rows of `{}{}`, which would shift all others.
+        # Check each value first: Arrow makes no row of a blank value and two of `{}{}`, which shifts rows.
         text = b"\n".join([_check_json(value) for value in values if value])
         if not text:
             return pa.nulls(len(values), pa.struct(schema))

@@ -19,10 +19,10 @@ from holdfast.integrations.task_queues import TaskQueues, logger, valid_name
 
 _RETENTION = timedelta(minutes=5)
 _MAX_BUFFERED = 100_000
-#: An error makes Celery reconnect and give up its running tasks, so a replay waits out long outages.
+#: A replay waits this long in an outage, because an error makes Celery reconnect and drop its running tasks.
 _PATIENCE = timedelta(days=1)
-#: Celery's greetings and replies can exceed a record's limit. Their parts have this header, with the value
-#: "ID NUMBER COUNT". JSON is ASCII here, so a character is a byte.
+#: Celery's greetings and replies can exceed a record's size limit, so they are split. Each part has this
+#: header, with the value "ID NUMBER COUNT". The JSON is ASCII, so a character is one byte.
 _PART = "celery-part"
 _PART_BYTES = 1_000_000
 _MAX_PARTS = 64
@@ -34,7 +34,7 @@ class TemporaryQueue(Reader):
 
     def __init__(self, wake: Callable[[], None]) -> None:
         super().__init__(wake)
-        #: For each topic and binding key, the test of a record's routing key.
+        #: Maps each topic and binding key to the function that matches a record's routing key.
         self.bindings: dict[tuple[str, str], Callable[[str], bool]] = {}
         self._dropping = False
 
@@ -82,7 +82,7 @@ class Broadcasts:
 
     def publish_many(self, exchange: str, keys: Sequence[str], values: Sequence[str]) -> None:
         """Send several messages in order."""
-        # An outage stops this call, so that no unsent record delays the exit of the process.
+        # In an outage this lookup raises, so no unsent record is left to delay the process's exit.
         topic = self._ensure_topic(exchange).name
         if max(map(len, values)) <= _PART_BYTES:
             self._queues.bus.publish_many(topic, values, keys)

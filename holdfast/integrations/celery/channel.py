@@ -85,7 +85,7 @@ class Channel(virtual.Channel):
         if auto_delete and _RPC_QUEUE.fullmatch(queue):
             raise ConfigurationError(NO_RPC_RESULTS)
         if auto_delete or exclusive or queue.endswith(_CONTROL):
-            # Only its binding will tell whether this queue needs a topic.
+            # Whether this queue needs a topic is known only once the queue is bound.
             self._short_lived.add(queue)
         elif queue not in self._broadcasts.temporary:
             self._queues.declare(queue)
@@ -119,7 +119,7 @@ class Channel(virtual.Channel):
         return queue in self._broadcasts.temporary or self._queues.topic(queue) in self._queues.topics()
 
     def _size(self, queue: str) -> int:
-        # Every declaration asks for the size, even that of a publisher that may not see the group.
+        # kombu asks for the size at every declaration, even in a publisher that may not see the group.
         with suppress(UnknownGroupError, PermissionDeniedError):
             return sum(
                 lag.records for lag in self._queues.bus.lag(self._queues.topic(queue), linearizable=True)
@@ -136,7 +136,7 @@ class Channel(virtual.Channel):
         return size + len(delayed)
 
     def typeof(self, exchange: str, default: str = "direct") -> Any:
-        # Publishers need not declare an exchange, and Celery never declares that of a Broadcast queue.
+        # Publishers need not declare an exchange, and Celery never declares a Broadcast queue's exchange.
         if exchange and exchange not in self.state.exchanges and not exchange.endswith(_CONTROL):
             default = self._undeclared.get(exchange) or self._find_type(exchange) or default
         return super().typeof(exchange, default)
@@ -156,7 +156,7 @@ class Channel(virtual.Channel):
     # -- publishing ----------------------------------------------------------------
 
     def encode_body(self, body: str | bytes, encoding: str | None = None) -> Any:
-        # Text stays readable in the console and in dead letters.
+        # Text is not encoded as base64, so that it stays readable in the console and in dead letters.
         return (body, "utf-8") if isinstance(body, str) else super().encode_body(body, encoding)
 
     def basic_publish(
@@ -187,7 +187,7 @@ class Channel(virtual.Channel):
             if is_task:
                 raise ConfigurationError(f"{problem}: name the task's queue, or start a worker for it")
             logger.warning("dropping a message, because %s", problem)
-        # A chord waits until a worker has seen each of its tasks, so a revocation must not remove those.
+        # A revocation must not remove a task of a chord, because the chord waits for each of its tasks.
         task_id = str(headers.get("id", "")) if is_task and not headers.get("group") else None
         for queue in queues:
             self._queues.put(queue, value, at=_due_time(headers), task_id=task_id, timeout=timeout)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from holdfast.integrations.celery.readers import QueueReader
 
-#: Surplus tasks go back after so many seconds without progress. A worker with short tasks thus keeps them.
+#: Surplus tasks are released after this many seconds without progress, so a fast worker keeps them.
 _STALL_SECONDS = 0.25
 
 

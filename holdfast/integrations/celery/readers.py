@@ -13,11 +13,11 @@ from holdfast import Assigned, Disconnected, GroupDefinition, Lost, Record, Subs
 from holdfast.errors import HoldfastError
 from holdfast.integrations.task_queues import logger
 
-#: This replaces an unlimited prefetch count. It is also the brokers' maximum concurrency of a member.
+#: The brokers' maximum concurrency of a member. It is also used in place of an unlimited prefetch count.
 _MAX_PREFETCH = 10_000
 #: Elections and forks interrupt a member for less than this time.
 _OUTAGE_SECONDS = 5.0
-#: Closing waits so long for durable acknowledgements, and then so long for the members to leave.
+#: Closing waits this long for acknowledgements to be durable, and as long again for members to leave.
 _SETTLE_SECONDS = 10.0
 _LEAVE_SECONDS = 2.0
 
@@ -71,7 +71,7 @@ class QueueReader(Reader):
             group,
             definition,
             max_in_flight=_limited(prefetch),
-            # Below feature level 7, a crash costs this many tasks an attempt. Without a pool, all may run.
+            # Below feature level 7, a crash uses up an attempt of this many tasks: all that may be running.
             concurrency=_limited(concurrency or prefetch),
             call_timeout=call_timeout,
             give_up_after=None,

@@ -89,7 +89,7 @@ class Transport(virtual.Transport):
                 raise error.copy()
         with self.one_deadline():
             self.queues = TaskQueues(_options_of(self.client))
-            # Health checks rely on this call, because the shared client may have connected long ago.
+            # Ask a broker now, for health checks: the shared client may have connected long ago.
             self.queues.bus.status()
         self.bindings = Bindings(self.queues)
         self.broadcasts = Broadcasts(self.queues, self.wake)
@@ -137,11 +137,11 @@ class Transport(virtual.Transport):
         waker.send(b"\0")
 
     def _on_readable(self, watched: socket.socket) -> None:
-        # The socket stays readable while messages wait. The loop thus sends acks between two messages.
+        # The socket stays readable while messages wait, so the loop can send acks between two messages.
         if not self._deliver_one():
             with suppress(BlockingIOError):
                 watched.recv(65536)
-            # That call may have taken the signal of a message that has just arrived.
+            # `recv` may have consumed the wake-up byte of a message that has just arrived.
             if self._ready.is_set():
                 self._ready.clear()
                 self.wake()

@@ -35,13 +35,13 @@ class WorkerStep(bootsteps.StartStopStep):
             return
         worker, channel = consumer.controller, consumer.task_consumer.channel
         channel.concurrency = getattr(worker, "max_concurrency", None) or worker.concurrency
-        # The brokers cannot tell tasks apart, so the longest limit counts for all.
+        # The brokers know one time limit for all tasks, so the longest limit is used.
         limited = (worker, *consumer.app.tasks.values())
         channel.time_limit = max(it.time_limit or it.soft_time_limit or 0 for it in limited) or None
         if consumer.event_dispatcher:
             consumer.event_dispatcher.connection.transport.carries_events = True
-        # Only the brokers see the last attempt of a task that kills its whole worker, so workers read
-        # the dead letters. Letters from before the group's creation must not call their errbacks now.
+        # A task that kills its worker cannot report its own failure, so workers read the dead letters. The
+        # group starts at "latest", so that old dead letters do not call their errbacks now.
         queues = consumer.connection.transport.queues
         topic = queues.dead_letter
         # Without the permission, the worker still runs tasks, and the first poll logs the refusal.

@@ -35,6 +35,6 @@ def check_settings(**_: object) -> list[checks.CheckMessage]:
     except (ImproperlyConfigured, ConfigurationError) as error:
         if project.has_tables():
             return [checks.Error(str(error), id="holdfast.E001")]
-        # The setting may be the project's own, and an error would stop all of its commands.
+        # This is only a warning, because the project may use a setting of this name for its own purpose.
         return [checks.Warning(str(error), id="holdfast.W001")]
     return []

@@ -22,7 +22,7 @@ from holdfast.integrations.django.events import publish
 from holdfast.integrations.django.framework import BaseTaskBackend, base, signals, task_backends
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues, logger, shared_client
 
-#: Django makes a backend for each thread or request. Those with equal options share what they declared.
+#: Django makes a backend for each thread or request. Backends with equal options share their queues.
 _queues: dict[str, TaskQueues] = {}
 #: Holds the id of the thread's latest task, and the refusal of an earlier task of the same transaction.
 _latest = threading.local()
@@ -115,7 +115,7 @@ class Backend(BaseTaskBackend):
         try:
             self._store(result, value, at)
         except InvalidArgumentError as error:
-            # The last task may have been rolled back with its savepoint, and then nothing raises the error.
+            # Log the error too: if the last task is rolled back with its savepoint, nothing raises it.
             logger.error("task %s (%s) is not stored: %s", result.task.module_path, result.id, error)
             _latest.refusal = error
         if _latest.task_id == result.id and _latest.refusal is not None:

@@ -73,7 +73,7 @@ def import_handlers() -> None:
     bus = project_client()
     for app in apps.get_app_configs():
         if module_has_submodule(app.module, "handlers"):
-            # Those of `holdfast.subscriber` belong to no client yet. isinstance would evaluate lazy objects.
+            # Add the handlers that have no client yet. isinstance is avoided: it evaluates lazy objects.
             for value in list(vars(import_module(f"{app.name}.handlers")).values()):
                 for each in (*value.stacked_on, value) if issubclass(type(value), Handler) else ():
                     if each not in bus.handlers:
@@ -85,7 +85,7 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
     if clashing := [name for name in ("batch", "prune") if options.get(name)]:
         raise ImproperlyConfigured(f"group {group}: once=True does not work with {clashing[0]}=")
     inbox, own_around = Inbox(group), options.get("around") or nullcontext
-    # The function need not take the record, and an `around` cannot skip a call, so the two work together.
+    # `around` passes the record to the wrapper, because only the wrapper can skip the call.
     current: ContextVar[Record | None] = ContextVar("record", default=None)
 
     @contextmanager
@@ -105,12 +105,12 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
             if record is not None and not inbox.begin(record):
                 return None
             result = function(*args, **kwargs)
-            # If the handler has caught a database error, the transaction would be rolled back silently, and
-            # the record acknowledged. In such a transaction, any query fails.
+            # This query fails if the handler has caught a database error. Without it, the transaction would
+            # be rolled back silently, and the record would be acknowledged.
             with connections[inbox.alias].cursor() as cursor:
                 cursor.execute("SELECT 1")
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                # The worker counts such a call as failed, and its mark would make the retry succeed.
+                # The worker counts this call as failed. Roll its mark back, or the retry would be skipped.
                 transaction.set_rollback(True, inbox.alias)
             return result
 

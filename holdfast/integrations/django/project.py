@@ -56,7 +56,7 @@ def database_alias() -> str:
             f"{connections[alias].settings_dict['ENGINE']}"
         )
     if not connections[alias].settings_dict["AUTOCOMMIT"]:
-        # Without it, `atomic` makes only savepoints, and a handler's record is settled without a commit.
+        # Without autocommit, `atomic` makes only savepoints, so a record would be acked without a commit.
         raise ImproperlyConfigured(f"the outbox and the inbox need AUTOCOMMIT in DATABASES[{alias!r}]")
     return alias
 

@@ -21,7 +21,7 @@ from holdfast.integrations.django.backend import Backend
 from holdfast.integrations.django.framework import base, signals
 from holdfast.integrations.django.project import fresh_connections
 
-#: For this long, the brokers drop a task that a restarted relay publishes again.
+#: For this long, the brokers drop the duplicate if a restarted relay publishes a task again.
 _IDEMPOTENCY_MS = 86_400_000
 
 
@@ -53,10 +53,10 @@ def task_handler(backend: Backend, queue: str, concurrency: int = 1) -> Handler[
         try:
             _run(backend, backend.new_result(task, call.id, call.args, call.kwargs), record)
         except SystemExit as error:
-            # Management commands often end like this, and one task must not stop the worker.
+            # Management commands often call sys.exit, and one task must not stop the worker.
             raise RuntimeError(f"the task called sys.exit({error.code!r})") from error
 
-    around = fresh_connections if backend.has_own_client else None  # The project's client has it already.
+    around = fresh_connections if backend.has_own_client else None  # The project's client does this itself.
     # A prefetched task could wait behind a long one while another worker is idle.
     subscribe = subscriber(
         topic, group=topic, ordering="none", concurrency=concurrency, prefetch=concurrency, around=around
@@ -70,7 +70,7 @@ def _find(path: str) -> Any:
     if "__main__" not in module and apps.get_containing_app_config(module) is not None:
         task = import_string(path)
     else:
-        # A record must not cause other imports, not even through a lazy module or a lazy object.
+        # The lookup is static, so that a record cannot cause an import through a lazy module or object.
         task = getattr_static(sys.modules.get(module), name, None)
         if not issubclass(type(task), base.Task):
             raise ImportError(
@@ -91,7 +91,7 @@ def _run(backend: Backend, result: Any, record: Record) -> None:
         enqueued_at=datetime.fromtimestamp(record.append_time_us / 1e6, now.tzinfo),
         started_at=now,
         last_attempted_at=now,
-        # Django counts attempts by this list. The brokers do not remember who made the earlier ones.
+        # Django counts attempts by this list. The brokers do not store which workers made earlier attempts.
         worker_ids=["unknown"] * (record.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
     )
     context = [base.TaskContext(task_result=result)] if result.task.takes_context else []

@@ -22,7 +22,7 @@ from holdfast.text.log_format import JsonFormatter, TextFormatter
 
 logger = logging.getLogger("holdfast.run")
 
-#: After the grace, a reloaded worker has so many seconds to leave its groups before it is killed.
+#: After the grace period, a reloading worker has this many seconds to leave its groups before it is killed.
 _LEAVE_SECONDS = 5
 #: This many processes fit the usual limit of 1,024 open files.
 _MOST_WORKERS = 256
@@ -53,7 +53,7 @@ def run_worker(
         configure_logging(log_level, as_json=as_json)
         return _supervise(workers, grace, address)
     with WorkerStart(address) if channel is None else WorkerStart(None, int(channel), grace) as start:
-        # The program may yet configure logging. Until then, warnings have the format of the later lines.
+        # The program may configure logging later. Until then, warnings use the worker's own log format.
         start.callback(setattr, logging, "lastResort", logging.lastResort)
         logging.lastResort = _log_handler(as_json=as_json)
         with start.waiting_for_brokers():

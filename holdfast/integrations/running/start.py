@@ -65,7 +65,7 @@ class WorkerStart(ExitStack):
         def leave(*_: object) -> None:
             sys.exit(0)
 
-        # The first process of a container ignores a signal for which it has no handler.
+        # SIGTERM needs a handler, because the first process of a container ignores unhandled signals.
         before, token = signal.signal(signal.SIGTERM, leave), OPENER.set(self._open)
         try:
             yield
@@ -75,7 +75,7 @@ class WorkerStart(ExitStack):
                 signal.signal(signal.SIGTERM, before)
 
     async def _open(self, attempt: Attempt) -> Any:
-        # The probes start no earlier, because gevent's patches in the program's import would break them.
+        # The probes start only now, because gevent's patches during the program's import would break them.
         self.serve()
         warnings = LogLimit(1)
         while True:

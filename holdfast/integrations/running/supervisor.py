@@ -37,7 +37,7 @@ _FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
 _CLOSING_SECONDS = 60.0
 #: A command ends with this status if it cannot load the program.
 _USAGE = 2
-#: A process ends with one of these codes at a signal to stop that it does not catch.
+#: A process exits with one of these codes if SIGINT or SIGTERM ends it without a handler.
 _INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT, -signal.SIGTERM)
 _PASSED_ON: tuple[signal.Signals, ...] = ()
 # The command refuses --workers on Windows, but it imports this module there too.
@@ -91,8 +91,9 @@ class _Process:
             if sys.platform == "linux":
                 import fcntl  # noqa: PLC0415  (Windows lacks it.)
 
-                # The kernel kills the group when the supervisor's end of the pipe closes. Unlike the thread
-                # of `answer_supervisor`, that works during an import, and while C code holds the GIL.
+                # The kernel kills the process group when the supervisor's end of this pipe closes. Unlike the
+                # thread of `answer_supervisor`, this also works during an import, and while C code holds the
+                # GIL.
                 fcntl.fcntl(lifeline, fcntl.F_SETOWN, -self.popen.pid)
                 fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
                 fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
@@ -181,7 +182,8 @@ class Supervisor:
         while running:
             for process in list(running):
                 if process.answered < math.inf:
-                    # systemd signals every process, so a worker would take a signal for its second one.
+                    # Use the channel: systemd has signalled the worker too, and a second signal cancels
+                    # calls.
                     process.ask(_STOP)
                 process.status = WorkerStatus(WorkerState.STOPPING)
                 if time.monotonic() >= self._kill_at:
@@ -201,7 +203,7 @@ class Supervisor:
             self._kill_at = time.monotonic() + self._grace + _CLOSING_SECONDS
         elif number:
             self._has_cancelled = True
-            # A worker cancels its calls at its second signal, and two equal signals may arrive as one.
+            # Send two different signals: a worker cancels its calls at the second, and equal ones may merge.
             self._pass_on(signal.SIGTERM)
             self._pass_on(signal.SIGINT)
 

@@ -49,7 +49,7 @@ class Command(BaseCommand):
             self.stdout.write(f"Running no handlers: beside TASKS, they need the app {project.TABLES_APP}")
         backend, queues = _queues(options["backend"], options["queue"], runs_project=runs_project)
         if project.has_tables():
-            with suppress(Error), project.fresh_connections():  # The worker waits for an absent database.
+            with suppress(Error), project.fresh_connections():  # If the database is down, the worker waits.
                 self.check_migrations()
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
@@ -70,7 +70,8 @@ class Command(BaseCommand):
                 arguments = [each for each in sys.argv if len(each) < 3 or not "--reload".startswith(each)]
                 run_reloading("django.core.management.execute_from_command_line", arguments, options["grace"])
             elif not uses_setting() and not given:
-                load().run(grace=options["grace"])  # This leaves logging alone, and fails without brokers.
+                # This path does not configure logging or wait for brokers.
+                load().run(grace=options["grace"])
             elif status := run_worker(load, "holdfast_worker", grace=options["grace"], **given):
                 sys.exit(status)
         except HoldfastError as error:
