@@ -52,7 +52,7 @@ class RetryRow(msgspec.Struct, frozen=True):
     errors: tuple[tuple[int, str], ...] = ()  # (stamped time, text), oldest first
     traceback: str = ""  # The traceback of the last error.
     width: int = 0  # A member may hold a suspect among this many. With 0, it runs alone in its process.
-    is_postponed: bool = False  # The member named the time of the next attempt, as ``RetryLater`` does.
+    is_postponed: bool = False  # The member asked for a wait, as ``RetryLater`` does.
 
 
 def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:

@@ -71,7 +71,7 @@ def next_row(
         state, due_us = State.WAITING, now_us
     else:
         state, due_us = _when(item, attempts, definition, flow, now_us)
-    is_postponed = item.HasField("delay_ms") or (was.is_postponed and item.cause in (LET_GO, SUSPECTED))
+    is_postponed = item.is_postponed or (was.is_postponed and item.cause in (LET_GO, SUSPECTED))
     row = RetryRow(
         attempts=attempts,
         losses=min(was.losses + (item.cause in _LOSSES), _MAX_COUNT),

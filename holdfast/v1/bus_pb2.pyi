@@ -552,7 +552,7 @@ class OffsetRuns(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., cumulative: bool = ...) -> None: ...
 
 class Nack(_message.Message):
-    __slots__ = ("slot", "lease", "offset", "kind", "delay_ms", "error", "traceback")
+    __slots__ = ("slot", "lease", "offset", "kind", "delay_ms", "error", "traceback", "is_planned")
     SLOT_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -560,6 +560,7 @@ class Nack(_message.Message):
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     TRACEBACK_FIELD_NUMBER: _ClassVar[int]
+    IS_PLANNED_FIELD_NUMBER: _ClassVar[int]
     slot: int
     lease: int
     offset: int
@@ -567,7 +568,8 @@ class Nack(_message.Message):
     delay_ms: int
     error: str
     traceback: str
-    def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., offset: _Optional[int] = ..., kind: _Optional[_Union[NackKind, str]] = ..., delay_ms: _Optional[int] = ..., error: _Optional[str] = ..., traceback: _Optional[str] = ...) -> None: ...
+    is_planned: bool
+    def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., offset: _Optional[int] = ..., kind: _Optional[_Union[NackKind, str]] = ..., delay_ms: _Optional[int] = ..., error: _Optional[str] = ..., traceback: _Optional[str] = ..., is_planned: bool = ...) -> None: ...
 
 class Extension(_message.Message):
     __slots__ = ("of", "by_ms")

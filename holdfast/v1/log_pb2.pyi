@@ -719,7 +719,7 @@ class FilterFailure(_message.Message):
     def __init__(self, where: _Optional[str] = ..., last_error: _Optional[str] = ...) -> None: ...
 
 class RetryItem(_message.Message):
-    __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead", "traceback", "width")
+    __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead", "traceback", "width", "is_postponed")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -728,6 +728,7 @@ class RetryItem(_message.Message):
     DEAD_FIELD_NUMBER: _ClassVar[int]
     TRACEBACK_FIELD_NUMBER: _ClassVar[int]
     WIDTH_FIELD_NUMBER: _ClassVar[int]
+    IS_POSTPONED_FIELD_NUMBER: _ClassVar[int]
     offset: int
     cause: RetryCause
     delay_ms: int
@@ -736,7 +737,8 @@ class RetryItem(_message.Message):
     dead: bool
     traceback: str
     width: int
-    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ..., traceback: _Optional[str] = ..., width: _Optional[int] = ...) -> None: ...
+    is_postponed: bool
+    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ..., traceback: _Optional[str] = ..., width: _Optional[int] = ..., is_postponed: bool = ...) -> None: ...
 
 class TransactOp(_message.Message):
     __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays", "routed")

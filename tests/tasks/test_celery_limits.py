@@ -2,12 +2,13 @@
 
 import threading
 from collections import namedtuple
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from holdfast.errors import RecordTooLargeError, UnavailableError
-from holdfast.integrations.celery import broadcasts, events
+from holdfast.integrations.celery import broadcasts, events, worker
 
 
 class Part(namedtuple("Part", "header value")):
@@ -54,3 +55,14 @@ def test_the_oldest_of_too_many_incomplete_broadcasts_is_dropped(caplog):
     parts = [Part(f"{name} {number} 2", b"%d," % name) for number in (0, 1) for name in names]
     assert [each.value for each in broadcasts._joined(parts)] == [b"%d," % name * 2 for name in names[1:]]
     assert caplog.text.count("last part has not come") == 1
+
+
+@pytest.mark.parametrize(("hard", "soft", "longest"), [(None, None, 600), (900, 60, 900), (None, 700, 700)])
+def test_a_worker_declares_its_longest_time_limit(monkeypatch, hard, soft, longest):
+    monkeypatch.setattr(worker, "Transport", Mock)
+    monkeypatch.setattr(worker, "QueueReader", Mock())
+    consumer = Mock(controller=Mock(time_limit=600, soft_time_limit=None))
+    consumer.app.tasks = {"report": SimpleNamespace(time_limit=hard, soft_time_limit=soft)}
+    consumer.connection.transport.queues.dead_letter = "dead"
+    worker.WorkerStep(consumer).start(consumer)
+    assert consumer.task_consumer.channel.time_limit == longest

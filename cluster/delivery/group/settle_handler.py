@@ -254,9 +254,10 @@ class SettleHandler(NamedTuple):
                 nack.delay_ms if nack.HasField("delay_ms") and not released else None,
                 receipt,
                 traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
+                is_planned=nack.is_planned,
             )
             self.session.holder.handouts.restart(nack.lease, self.now)
-            if kind == bus_pb2.NACK_KIND_RETRY and charge.delay_ms is None:
+            if kind == bus_pb2.NACK_KIND_RETRY and not charge.is_postponed:
                 self.tally.failed.append((*partition.key, nack.offset))
             self.tally.charged += 1
             partition.failed(nack.offset, self.session)

@@ -484,6 +484,7 @@ def _item(charge: Charge, letter: DeadLetter | None) -> log_pb2.RetryItem:
         traceback=charge.traceback if letter is None else "",
         dead=letter is not None,
         width=charge.width,
+        is_postponed=charge.is_postponed,
     )
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from holdfast.client.consuming.record_states import Partition, Place, Ticket
 from holdfast.client.model.error_text import traceback_of
 from holdfast.client.model.times import Duration, seconds_of
-from holdfast.client.model.verdict import ACK, Outcome, Verdict
+from holdfast.client.model.verdict import ACK, Outcome, PlannedRetry, Verdict
 from holdfast.common.offset_runs import runs_of
 from holdfast.v1 import bus_pb2
 
@@ -147,6 +147,7 @@ class Settles:
                 offset=offset,
                 kind=_NACK_KINDS[nack.outcome],
                 delay_ms=milliseconds(nack.delay),
+                is_planned=isinstance(nack, PlannedRetry),
                 error=_cut(nack.error),
                 traceback=traceback_of(nack.error),
             )

@@ -15,7 +15,7 @@ from holdfast.client.model.handler_errors import (
     RetryLater,
     check_delay,
 )
-from holdfast.client.model.verdict import RELEASE, Outcome, Verdict
+from holdfast.client.model.verdict import RELEASE, Outcome, PlannedRetry, Verdict
 from holdfast.errors import HoldfastError
 
 #: Bytes of UTF-8 that brokers keep of an error.
@@ -64,7 +64,7 @@ def explicit(error: BaseException) -> Verdict | None:
     if isinstance(error, ParkRecord):
         return Verdict(Outcome.PARK, cut(str(error) or "parked"), error.delay)
     if isinstance(error, RetryLater):
-        return Verdict(Outcome.RETRY, cut(str(error) or "to be tried later"), error.delay)
+        return PlannedRetry(Outcome.RETRY, cut(str(error) or "to be tried later"), error.delay)
     if isinstance(error, GivenBack):
         return RELEASE
     return None

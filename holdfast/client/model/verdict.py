@@ -37,5 +37,11 @@ class Verdict(NamedTuple):
     delay: Duration | None = None
 
 
+class PlannedRetry(Verdict):
+    """Marks the verdict of ``RetryLater``, whose error text is a reason to wait."""
+
+    __slots__ = ()
+
+
 ACK = Verdict(Outcome.ACK)
 RELEASE = Verdict(Outcome.RELEASE)

@@ -62,8 +62,16 @@ def test_reconnections_hide_no_hanging_call():
         world.run()
 
 
-@pytest.mark.parametrize(("delay", "expected"), [({"delay_ms": 600_000}, (0, 0, False)), ({}, (0, 1, True))])
-def test_only_a_named_delay_makes_a_failed_record_waiting(delay, expected):
+@pytest.mark.parametrize(
+    ("delay", "expected"),
+    [
+        ({"delay_ms": 600_000}, (0, 0, False)),
+        ({"delay_ms": 600_000, "error": "not yet", "is_planned": True}, (0, 0, False)),
+        ({"delay_ms": 600_000, "error": "KeyError"}, (0, 1, True)),
+        ({"is_planned": True}, (0, 1, True)),
+    ],
+)
+def test_only_a_planned_delay_makes_a_record_waiting(delay, expected):
     world, client = start(b"ada", b"ada")
     client.nack(FIRST, **delay)
     assert gauges_after(world, client, 100) == expected
@@ -78,6 +86,6 @@ def test_a_handler_that_pauses_is_in_trouble(is_handler):
 
 @pytest.mark.parametrize("level", [7, 8])
 def test_no_row_is_marked_as_postponed_while_brokers_of_release_0_7_may_read_it(level):
-    item = log_pb2.RetryItem(cause=NACK, delay_ms=5)
+    item = log_pb2.RetryItem(cause=NACK, delay_ms=5, is_postponed=True)
     row, _ = next_row(None, item, Definition(), b"", 0, level)
     assert row.is_postponed == (level == 8)
