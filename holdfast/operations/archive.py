@@ -14,7 +14,7 @@ WAYS_OUT = (
     "put objects back with `holdfast archive repair --from BACKUP`, or give their records up with "
     "`holdfast archive forget TOPIC`"
 )
-#: The leader collects due records for up to an hour, so a shorter wait is normal.
+#: The leader collects records for up to an hour before it archives them, so a shorter wait is normal.
 _BEHIND_SECONDS = 2 * 3600
 
 

@@ -33,9 +33,9 @@ from holdfast.text.shell import command
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
-#: So many groups are examined at least, because healthy ones may be the furthest behind.
+#: At least this many groups are examined, because the groups that are furthest behind may be healthy.
 _EXAMINED = 100
-#: No record is stuck sooner, unless it has failed three times or is parked.
+#: A record counts as stuck only after this time, unless it has failed three times or is parked.
 _STUCK_AFTER = timedelta(seconds=30)
 
 
@@ -152,7 +152,7 @@ class _Checks:
                 async with self._turn:
                     return await self._bus.stuck_records(group, limit=1, timeout=self._timeout)
             except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
-                # The caller may see only the group's lag, which `unseen` reports, or the group was deleted.
+                # The group was deleted, or the caller may see only its lag, which `unseen` reports.
                 return []
 
         answers = await asyncio.gather(*(self.listed(longest(group)) for group in groups))
@@ -167,7 +167,7 @@ class _Checks:
                 async with self._turn:
                     return [await self._bus.diagnose_group(group, timeout=self._timeout)]
             except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
-                return []  # The reasons are those in `stuck`.
+                return []  # The group was deleted, or the caller may see only its lag.
 
         answers = await asyncio.gather(*(self.listed(diagnose(group)) for group in groups))
         return {found.group: found for each in answers for found in each}
@@ -230,10 +230,10 @@ def _on_time(diagnoses: dict[str, GroupDiagnosis]) -> frozenset[str]:
 def _needs_person(record: StuckRecord, now: datetime) -> bool:
     if record.status is not None:
         return record.status == "stuck"
-    # Brokers before release 0.8 give no status, and know neither declared times nor postponements.
+    # Brokers before release 0.8 report no status, so the record is judged by its attempts and its age.
     retry = record.retry
     if retry is not None and (retry.due_at is None or retry.attempts >= 3):
         return True
-    # A record that has only been lost is a suspect, which the group's diagnosis reports.
+    # A record that was lost with a worker but never failed is a suspect. The group's diagnosis reports it.
     is_suspect = retry is not None and retry.losses and not retry.attempts
     return not is_suspect and now - record.since >= _STUCK_AFTER

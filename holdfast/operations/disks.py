@@ -14,7 +14,7 @@ _SLOW_FLUSH_FACTOR = 5
 #: The alert ``HoldfastStorageNearlyFull`` has the same limit.
 _LOW_DISK_BYTES = 5e9
 _FULL_SECONDS = 24 * 3600
-#: Growth is not extrapolated from a shorter history.
+#: Disk growth is extrapolated only from a history of at least this many seconds.
 _GROWTH_SECONDS = 300
 _STORE_LESS = "shorten the retention of the largest topics, or archive them"
 

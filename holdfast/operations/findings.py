@@ -29,7 +29,7 @@ from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
-#: A group needs a person when its oldest unsettled record is this old.
+#: A group is reported as behind when its oldest unsettled record is this many seconds old.
 BEHIND_SECONDS = 60
 FULL_SHARE = 0.8
 _BEHIND_ENTRIES = 10_000
@@ -120,7 +120,7 @@ def of_cluster(
     times = [
         it.commit_p99 for it in activity.samples if it.commit_p99 and now - it.time < timedelta(minutes=5)
     ]
-    # One slow sample among many, as at an election, needs no person.
+    # A single slow sample, as during an election, is not worth reporting.
     if len(slow := [it for it in times if it > _SLOW_COMMIT_SECONDS]) >= 3:
         title = f"Writes are slow: a commit takes up to {duration(max(slow), fine=True)}"
         advice = "Move other work off the brokers' disks and processors, and check the network between them."

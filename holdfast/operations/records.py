@@ -86,7 +86,7 @@ async def _last_error(bus: Client, outcome: RecordInGroup, timeout: float | None
         return outcome.retry.errors[-1][1]
     if outcome.dead_letter is None or outcome.filter_error:
         return ""
-    # The list of dead letters omits a redriven one, whereas its topic still has it.
+    # Read the dead-letter topic itself, because the list of dead letters omits those that were redriven.
     try:
         letter = await read_one(bus, *outcome.dead_letter, timeout)
         stored = [value for name, value in letter.headers if name == DEAD_ERRORS] or [b"[]"]

@@ -56,7 +56,7 @@ async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
         async with aclosing(batches):
             batch = await anext(batches, None)
     except StorageError as error:
-        # Only the error of a gap has both keys. A damaged object may be repaired, so its records count.
+        # Only the error for a gap has both keys. Other damage may be repaired, so its records still count.
         if not error.metadata.keys() >= {"topic", "next_offset"}:
             raise
         return int(error.metadata["offset"])

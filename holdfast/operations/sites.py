@@ -12,7 +12,7 @@ from holdfast.text.sizes import human_bytes
 
 #: The alert ``HoldfastStandbyBehind`` has the same limit.
 _BEHIND_SECONDS = 30
-#: A removed broker is never fenced, so a site that may just be restarting is given this long.
+#: Removal is advised only after this long, because a site may be restarting, and removal prevents fencing.
 _GONE_SECONDS = 600
 
 
@@ -65,7 +65,7 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
     if info.unfenced:
         title = f"These brokers of the lost site are not fenced yet: {', '.join(info.unfenced)}"
         advice = "They may accept records until they reach this site. If they are gone for good, remove them."
-        # A promotion restarts a broker, so it is at least as old as the youngest process.
+        # A promotion restarts a broker, so the promotion is at least as old as the youngest process.
         lasted = min(it.info.uptime_seconds for it in health.brokers if it.info) >= _GONE_SECONDS
         step = command("cluster remove", *info.unfenced) if lasted else status
         yield Finding("unfenced", "warn", title, advice, command=step)
@@ -84,7 +84,7 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
                 command=status,
             )
         answer = answers.get(member.node_id)
-        # A broker that does not know the caller tells neither its release nor any site.
+        # A broker reports neither its release nor its site to a caller without credentials.
         if answer is not None and answer.version and info.version and answer.site != member.site:
             title = f"The setting site={answer.site!r} of broker {member.node_id} has no effect"
             yield Finding("site_ignored", "warn", title, _site_advice(member), command=status)

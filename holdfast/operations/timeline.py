@@ -70,7 +70,7 @@ async def key_timeline(
                     new = [Entry(time, topic, batch.partition, at) for it, time, at in rows if it == key]
                     matched += len(new)
                     found[topic] = nlargest(MAX_PER_TOPIC, found[topic] + new)
-                    await asyncio.sleep(0)  # Batches that have arrived would keep other tasks waiting.
+                    await asyncio.sleep(0)  # Yield, or buffered batches would keep other tasks waiting.
         except PermissionDeniedError:
             denied += 1
         except UnknownTopicError:

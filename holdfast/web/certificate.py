@@ -25,10 +25,10 @@ class RenewedCertificate:
         if contents == self._contents:
             return
         self._contents = contents
-        # A failed load damages its context, so the one in use is never loaded again.
+        # A new context is used, because a failed load would damage the context that is in use.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         try:
-            # Without a password, OpenSSL would wait at the terminal for that of an encrypted key.
+            # Without the empty password, OpenSSL would prompt at the terminal for an encrypted key.
             context.load_cert_chain(*self._files, password="")
         except OSError as error:
             logger.warning("cannot load %s and %s, so the old certificate stays: %s", *self._files, error)

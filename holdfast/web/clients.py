@@ -14,16 +14,16 @@ from holdfast.errors import ConfigurationError, OverloadedError, Unauthenticated
 from holdfast.web.refusals import refuse
 from holdfast.web.settings import Settings
 
-#: Pages answer from caches, so the console itself must notice a revoked token, after this long at the latest.
+#: A token is checked again after this time, because cached pages would not notice that it was revoked.
 RECHECK_SECONDS = 1.0
 
-#: Makes an unopened client that shows a token, or shows nothing for None.
+#: This function makes an unopened client that sends the given token, or no credentials for None.
 Connect = Callable[[str | None], Client]
 
 
 def connector(settings: Settings) -> Connect:
     """Return the function that makes a visitor's client."""
-    # An authority makes the client use TLS even when it has no token.
+    # A certificate authority is always given, so that the client uses TLS even without a token.
     ca = (settings.ca or ssl.get_default_verify_paths().cafile) if settings.tls else None
 
     def connect(token: str | None) -> Client:
@@ -69,7 +69,7 @@ class Clients:
     def __init__(self, connect: Connect, maximum: int) -> None:
         self._connect = connect
         self._maximum = maximum
-        #: In the order of their last use.
+        #: The entries are in the order of their last use.
         self._entries: dict[str | None, _Entry] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
@@ -89,7 +89,7 @@ class Clients:
         self._entries[token] = entry
         entry.users += 1
         try:
-            # Other requests may wait for the same client, so one that is cancelled must not cancel it.
+            # The shield keeps a cancelled request from cancelling a client that others wait for.
             connected = await asyncio.shield(entry.opening)
             now = asyncio.get_running_loop().time()
             if token is not None and now - entry.accepted_at > RECHECK_SECONDS:
@@ -124,7 +124,7 @@ class Clients:
             if token is not None and isinstance(error, ConfigurationError):
                 raise UnauthenticatedError(error.message) from None
             raise
-        # Only a token that the brokers have accepted displaces another one.
+        # Evict only now that the brokers have accepted the token, so that bad tokens evict nobody.
         idle = [each for each, entry in self._entries.items() if not entry.users and entry.opening.done()]
         for each in idle[: max(0, len(self._entries) - self._maximum)]:
             self._evict(each)

@@ -19,7 +19,7 @@ from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError
 
 ErrorPage = Callable[[Request, HoldfastError, int], Awaitable[Response]]
 
-#: The statuses of errors that pass by themselves.
+#: The HTTP statuses of temporary errors.
 PASSING = (429, 503, 504)
 
 _EVENT_STREAM = "text/event-stream"
@@ -143,7 +143,7 @@ def _ask_to_reconnect(request: Request, error: HoldfastError) -> Response:
     event = format_sse_event(
         data_str=json.dumps({"error": describe(error)}),
         event="error",
-        # By the standard, the first event of a stream clears the caller's position unless it has an id.
+        # Repeat the caller's id, because by the standard a first event without an id clears its position.
         id=request.headers.get("last-event-id"),
         retry=max(1000, error.retry_after_ms),
     )

@@ -22,10 +22,10 @@ def format_offsets(offsets: Mapping[int, int]) -> str:
     """
     if len(offsets) <= _MAX_READABLE:
         return ",".join([f"{partition}:{offset}" for partition, offset in offsets.items()])
-    # Zero stands for a partition that is not read.
+    # Offsets are stored plus one, so that zero can stand for a partition that is not read.
     numbers = [offsets.get(partition, -1) + 1 for partition in range(max(offsets) + 1)]
     packed = struct.pack(f"<{len(numbers)}Q", *numbers)
-    # The high bytes of all offsets are alike, so they compress well when they stand together.
+    # Bytes are grouped by significance, because the similar high bytes then compress well.
     shuffled = b"".join(packed[byte::_WIDTH] for byte in range(_WIDTH))
     return _PACKED + urlsafe_b64encode(zlib.compress(shuffled, 1)).decode().rstrip("=")
 

@@ -14,12 +14,12 @@ from fastapi import FastAPI
 from holdfast.errors import ConfigurationError, PortInUseError
 from holdfast.web.certificate import RenewedCertificate
 
-#: Connections besides the open streams. Beyond this number uvicorn answers 503 and logs a warning.
+#: The limit of connections beside the open streams. Beyond it, uvicorn answers 503 and logs a warning.
 _MAX_CONNECTIONS = 2048
 _SHUTDOWN_SECONDS = 10
-#: Load balancers keep an idle connection for 60 s, and answer 502 if the console closes it as they reuse it.
+#: This exceeds the 60 s for which load balancers keep an idle connection. A shorter time causes 502 errors.
 _IDLE_SECONDS = 75
-#: uvicorn calls ``on_tick`` so often.
+#: uvicorn calls ``on_tick`` this many times per second.
 _TICKS_PER_SECOND = 10
 
 

@@ -69,7 +69,7 @@ async def sign_in(request: Request) -> Response:
         raise UnauthenticatedError("enter a token")
     clients: Clients = request.app.state.clients
     async with clients.use(token) as connected:
-        # A cached client says nothing about a token that has been revoked since.
+        # Ask the brokers again, because the token of a cached client may have been revoked.
         identity = (await connected.bus.check_access()).identity
     sessions: Sessions = request.app.state.sessions
     sessions.end(_session_id(request))
@@ -112,7 +112,7 @@ def _token_of(request: Request) -> str | None:
     if (token := sessions.token_of(_session_id(request))) is not None:
         request.state.session_id = _session_id(request)
         return token
-    # A secure cluster must refuse a damaged token, and not take its sender for an anonymous visitor.
+    # A malformed token is passed on, so that a secure cluster refuses it instead of seeing no token.
     return bearer if request.app.state.settings.tls else None
 
 

@@ -14,9 +14,9 @@ from holdfast.client.model.times import Duration, seconds_of
 from holdfast.common.backoff import doubled
 from holdfast.errors import InvalidArgumentError
 
-#: Seconds; the longest rest, however often a handler goes on failing.
+#: The longest pause of a handler in seconds, however often the handler goes on failing.
 MAX_REST = 300.0
-#: A retry is given back at most this often, in seconds, because brokers count many releases as a failure.
+#: At least this many seconds pass between releases of a retry, because brokers count many as a failure.
 _MIN_DEFERRAL = 5.0
 
 

@@ -16,7 +16,7 @@ from holdfast.client.handlers.timers import Timers
 logger = logging.getLogger(__name__)
 
 _THREADS = 4
-#: ``chain`` runs each function through the current ``Calls``, which must know if a function is in a thread.
+#: ``chain`` finds the current ``Calls`` here, which has to know when a chained function runs in a thread.
 _run_chained: ContextVar[Callable[[Callable[[Any], Any], object], Awaitable[None]]] = ContextVar("run")
 
 

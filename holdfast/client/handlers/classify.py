@@ -18,13 +18,13 @@ from holdfast.client.model.handler_errors import (
 from holdfast.client.model.verdict import RELEASE, Outcome, PlannedRetry, Verdict
 from holdfast.errors import HoldfastError
 
-#: Bytes of UTF-8 that brokers keep of an error.
+#: Brokers keep this many bytes of an error's UTF-8 text.
 MAX_ERROR_BYTES = 200
-#: Characters looked at: a message may hold megabytes.
+#: Only this many characters of an error's message are examined, because a message may hold megabytes.
 _LOOKED_AT = 2_000
 
 
-#: A user's own rule: None leaves an exception to the rules here.
+#: A user's own rule for exceptions. If it returns None, the rules of this module apply.
 OwnRule: TypeAlias = "Callable[[BaseException], Verdict | Outcome | None]"
 
 

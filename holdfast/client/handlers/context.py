@@ -13,7 +13,7 @@ from holdfast.errors import FailedPreconditionError
 
 State_co = TypeVar("State_co", covariant=True, default=Any)
 
-#: The state of a worker without a lifespan. None is a state that a lifespan can yield.
+#: Marks a worker without a lifespan. None cannot serve for this, because a lifespan may yield None.
 NO_STATE: Any = object()
 
 

@@ -52,7 +52,7 @@ from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 #: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
-#: A crash repeats the calls that wait for their commits, so their number and their total work are bounded.
+#: These bound the number and the total work of calls that await their commits, because a crash repeats them.
 _MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.02
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
@@ -106,14 +106,14 @@ class RunnerCore:
         self._live = self.beside = live
         #: The next batch could begin, but waits to be filled.
         self._lingers = False
-        #: No call begins until ``leases_confirmed``.
+        #: While this is set, no call begins. ``leases_confirmed`` clears it.
         self.awaits_leases = False
-        #: No call begins, because a suspect of this process runs alone.
+        #: While this is set, no call begins, because a suspect must run alone in this process.
         self.is_held = False
-        #: The job of the last delivery, if that was a suspect.
+        #: The job of the last delivered record, if that record is a suspect.
         self._suspect: Job | None = None
         self._threaded = threaded
-        #: The capacity never shrinks, so that records requested earlier are taken and can be given back.
+        #: The capacity never shrinks, so that the runner can still take, and then release, requested records.
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
@@ -127,7 +127,7 @@ class RunnerCore:
         self._phase = _RUNNING
         #: The monotonic time at which a stopping runner cancels its running calls.
         self.stop_at = 0.0
-        #: A stop waits for requested records that are still on their way, until ``drained``.
+        #: A stop is waiting for requested records that are still on their way. ``drained`` clears this.
         self.is_draining = False
         #: The batch size, or None if the handler takes single records.
         self._batch = options.batch
@@ -135,7 +135,7 @@ class RunnerCore:
         self.calls: dict[Call, None] = {}
         #: The number of records in calls that are not abandoned, and the number of abandoned calls.
         self._working = self._abandoned = 0
-        #: Calls may give up their slots for their commits. The runner sets this.
+        #: Whether a call may free its slot while it waits for its commit. The runner sets this.
         self.commits_free_slots = False
         #: The seconds that the handler took in each call that is COMMITTING.
         self.commit_seconds: dict[Call, float] = {}
@@ -237,7 +237,7 @@ class RunnerCore:
                 selected or not record.headers or is_for(options.group, record.topic, record.headers)
             )
             job = Job(record, self._queues.queue_id(record), most, now, handler, skip)
-            if skip and options.semantics != "exactly_once":  # There, only a transaction settles a record.
+            if skip and options.semantics != "exactly_once":  # With exactly_once, only a commit settles.
                 self._settle(job, ACK, out)
             elif self._ownership is not None and not self._ownership.met(record[:2], out) and self._hooked:
                 # This at-most-once record belongs to a partition that the member has lost meanwhile.
@@ -249,7 +249,7 @@ class RunnerCore:
                     self._queues.hurry()
         self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
         self._fill(now, out)
-        # If the breaker's trial record was skipped, another one is needed.
+        # If the breaker's trial record was skipped, ask for another record.
         self._steer(out, again=self._flow_control.tries and not self._queues.waiting)
         return out
 
@@ -360,7 +360,7 @@ class RunnerCore:
         out: list[Decision] = []
         taken_away = [] if self._ownership is None else self._ownership.assigned(fences, out)
         for place in taken_away if self._hooked else ():
-            # Only at-most-once records can still wait here. All others were already reported as lost.
+            # Only at-most-once records can still be queued here. All others were already reported as lost.
             self._release(self._queues.remove_partition(place), out)
         return out
 
@@ -516,7 +516,7 @@ class RunnerCore:
         if self.halves(call, error):
             self._put_back(call, out, in_halves=True)
         elif may_stay and self._flow_control.flows:
-            # The records stay here, because brokers count many releases of a record as a failure.
+            # Requeue the records locally, because brokers count many releases of a record as a failure.
             self._put_back(call, out, in_halves=False)
         else:
             verdict = self._verdicts.of(call, error, stopping=self._phase is not _RUNNING)
@@ -565,7 +565,7 @@ class RunnerCore:
             if job.queue_id == broken:
                 self._settle(job, RELEASE, out)
             elif self._settle(job, classify(apart[job]) if job in apart else verdict, out) is not ACK:
-                # The broker delivers the queue again from this record on.
+                # The broker will deliver this record and the rest of its queue again.
                 broken = job.queue_id
                 self._release(self._queues.drop_behind(broken), out)
         self._queues.free(call.batch)
@@ -634,7 +634,7 @@ class RunnerCore:
             again: ask for another trial record if the breaker is half-open.
         """
         shut = self._phase is not _RUNNING or self._abandoned >= self._options.concurrency
-        # Records that waited for another's suspect would reach ``max_lease``, or be lost in its crash.
+        # Release records during another runner's suspect, or they could expire or be lost in its crash.
         shut |= self.is_held and self._suspect is None
         self._flow_control.steer(out, shut=shut, again=again)
         if self._flow_control.shut and not self._keeps:
@@ -647,7 +647,7 @@ class RunnerCore:
         seconds = sum(now - call.since for call in calls if call.state is not _COMMITTING)
         if prefetch.note_running(seconds, len(calls)):
             out.append(Resize(prefetch.size))
-            # Brokers send these records back only if no other worker has a free place.
+            # Brokers send released records back to this worker only if no other worker has a free slot.
             held = prefetch.size if prefetch.size > prefetch.least else self._options.at_once
         for call in calls:
             call.since = now

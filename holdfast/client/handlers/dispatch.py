@@ -13,7 +13,7 @@ from holdfast.client.model.payload_tags import Shape
 from holdfast.client.model.payloads import decoder_for
 from holdfast.client.model.types import Record
 
-#: The choices of this many topics are kept; a pattern may match more.
+#: The cache holds the handler choices of at most this many topics. A pattern may match more.
 _MAX_TOPICS = 1_024
 #: An error shows this many characters of a tag's value.
 _SHOWN = 40
@@ -40,7 +40,7 @@ class Dispatcher(Handler[Any, Any]):
         self.name = " + ".join(each.name for each in handlers)
         self.decode = self._refuse
         self.choose = self._choose
-        # A replay counts each acknowledged record as handled, so every type needs a function.
+        # Replays need a function for every type, because they count each acknowledged record as handled.
         if not replay and all(each.for_replays for each in handlers):
             self.for_replays = Dispatcher(handlers, options.in_replays(), replay=True)
 
@@ -67,7 +67,7 @@ class _Choice:
     """Chooses among the handlers that read one topic."""
 
     def __init__(self, handlers: Sequence[AnyHandler]) -> None:
-        # A topic's only handler gets all its records, as it would without the handlers of other topics.
+        # If a topic has only one handler, that handler gets all of the topic's records, whatever their tags.
         tags = {each: tags_of(each, handlers) if len(handlers) > 1 else [] for each in handlers}
         self._tagged = [(each, one) for each in handlers for one in tags[each]]
         self._rest = next((each for each in handlers if not tags[each]), None)
@@ -110,9 +110,9 @@ def tags_of(handler: AnyHandler, among: Sequence[AnyHandler]) -> list[dict[str, 
 
 def _deciding_tags(shape: Shape, others: Sequence[Shape]) -> dict[str, tuple[object, ...]]:
     names = {name for other in others for name in shape.differences(other)}
-    # By itself, a field with several allowed values is ordinary data, such as a currency.
+    # Otherwise only constant fields are tags. A field with several values, such as a currency, is data.
     names = names or {name for name, values in shape.tags.items() if len(values) == 1}
-    # Tuples can be searched for any JSON value, whereas sets refuse lists and objects.
+    # The tags are kept in tuples, because looking up a list or an object in a set raises an error.
     return {name: tuple(shape.tags[name]) for name in names}
 
 

@@ -12,7 +12,7 @@ from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 
-#: A partition's pauses are logged this far apart, because a partition at its limit pauses constantly.
+#: A partition's pause is logged at most once in this time, because a partition at its limit pauses often.
 _SILENCE_SECONDS = 60.0
 
 

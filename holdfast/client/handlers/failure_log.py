@@ -73,7 +73,7 @@ class FailureLog:
             call,
             [record],
             verdict=verdict,
-            # The copy lacks the parser's own error, which may quote the value.
+            # A new error is logged, because the parser's own error may quote the value.
             traceback=PayloadError(str(error)) if is_final else None,
         )
         if tags := self._unknown.describe(record):
@@ -89,7 +89,7 @@ class FailureLog:
             apart: the batch's records that were left out of the call.
         """
         settled = [(each.record, each.verdict) for each in call.batch if each not in apart]
-        # A batch is represented by its first record that the broker has not taken back.
+        # The log line names the first record of the batch that the broker has not taken back.
         ours = [each for each in settled if each[1] is not None]
         record, verdict = ours[0] if ours else (call.record, None)
         records = [each[0] for each in ours or settled]

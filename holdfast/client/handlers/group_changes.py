@@ -14,7 +14,7 @@ from holdfast.settings.group_rules import max_unacked_after
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.v1.bus_pb2 import GroupDefinition
 
-#: These fields are not taken over from the handler: they are fixed, unsafe to change, or only extended.
+#: These fields are not copied from the handler, because they are fixed, unsafe to change, or only extended.
 _NOT_COPIED = ("topics", "patterns", "exclude", "semantics", "ordering", "where", "start")
 
 

@@ -45,14 +45,14 @@ from holdfast.v1.methods import Groups, Topics
 
 logger = logging.getLogger(__name__)
 
-#: Seconds between two looks for a missing topic, and between two warnings about it.
+#: The seconds between two checks for a missing topic, and between two warnings about the topic.
 _POLL_SECONDS = 0.5
 _WARN_SECONDS = 60.0
-#: Workers of other versions may update the group at the same time, so a worker retries up to this often.
+#: A worker retries an update this many times, because workers of other versions may update the group too.
 _MAX_UPDATES = 10
 
 
-#: Tells whether the cause of a refusal is still there.
+#: This function tells whether the cause of a refused join still exists.
 IsBlocked = Callable[[], Awaitable[bool]]
 Routes = Callable[[], Awaitable[list[RouteInfo]]]
 
@@ -96,7 +96,7 @@ class GroupSetup:
         join_once: Callable[[GroupDefinition], Awaitable[None]] = lambda _: asyncio.sleep(0),
     ) -> None:
         self._on_created, self._join_once = on_created, join_once
-        #: The worker cannot create the group by a call, so the next join has to.
+        #: The worker may not create the group with ``PutGroup``, so its next join has to create the group.
         self.creates_by_joining = False
         self._peers, self._now_us = peers, now_us
         self._lock = lock or asyncio.Lock()
@@ -147,7 +147,7 @@ class GroupSetup:
 
     async def _wait_for(self, connection: Connection, topic: str) -> None:
         options = self._handler.options
-        # A dead-letter topic is created as soon as its source exists, so the source is the one to name.
+        # Warn of the missing source topic, because the dead-letter topic is created once that exists.
         sources = (
             self._wanted.topics[:1] if topic == options.dead_letter and options.create_dead_letter else []
         )
@@ -157,7 +157,7 @@ class GroupSetup:
             except (UnknownTopicError, PermissionDeniedError, UnauthenticatedError):
                 self._warn_of(name)
                 break
-        # The source is watched, because this worker itself creates the dead-letter topic.
+        # Wait for the source topic, because this worker creates the dead-letter topic itself.
         await self._pause(partial(_is_missing, connection, sources[0] if sources else topic))
 
     async def _has_other_filter(self, connection: Connection) -> bool:
@@ -229,7 +229,7 @@ class GroupSetup:
                 await self._make_dead_letter_topic(options)
             if any([await _is_missing(connection, topic) for topic in new]):
                 continue
-            # The peer's own join reports that it reads the wrong end of a repartitioning.
+            # Skip a peer that reads the wrong end of a repartitioning. Its own join reports that.
             if not (new and has.ByteSize() and await self._wrong_end(connection, wanted)):
                 ready.append(wanted)
         return combined([*ready, self._wanted])
@@ -242,10 +242,10 @@ class GroupSetup:
             except (PermissionDeniedError, UnauthenticatedError):
                 if len(self._peers) < 2:
                     raise
-                # The handler's own join would leave out its peers' topics, and adding them needs `manage`.
+                # Join with all peers' topics, because adding topics later would need `manage`.
                 await self._join_once(whole)
         except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
-            # A join needs no `manage` grant, and asks less of a dead-letter topic. It reports what is left.
+            # Let the join create the group: it needs no `manage`, checks less, and reports other errors.
             self.creates_by_joining = True
         except GroupConflictError:
             # Somebody else has created the group since it was read.

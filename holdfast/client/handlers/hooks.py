@@ -18,13 +18,13 @@ from holdfast.common.backoff import doubled
 
 logger = logging.getLogger(__name__)
 
-#: (topic, partition)
+#: The topic and the number of a partition.
 Partition: TypeAlias = tuple[str, int]
 
 #: A hook receives partitions. If it is not a coroutine function, it runs in a thread.
 Hook: TypeAlias = Callable[[list[Partition]], Awaitable[None] | None]
 
-#: Seconds between tries of an ``on_assigned`` that fails; each pause is twice the one before.
+#: The first and the longest pause in seconds before a failed ``on_assigned`` is retried. The pause doubles.
 _PAUSE, _LONGEST_PAUSE = 1.0, 30.0
 #: After this many seconds in ``on_assigned``, a warning says that records are waiting.
 _LONG = 30.0
@@ -74,14 +74,14 @@ class Hooks:
         self._let_go = let_go
         #: The latest hook task of each partition.
         self._last: dict[Partition, asyncio.Task[None]] = {}
-        #: For each new partition, all partitions of its ``on_assigned`` call that are not revoked yet.
+        #: Maps each new partition to those partitions of its ``on_assigned`` call that are not revoked yet.
         self._coming: dict[Partition, set[Partition]] = {}
         self._assigning: dict[asyncio.Task[None], None] = {}
         #: The partitions whose ``on_assigned`` has succeeded.
         self._here: set[Partition] = set()
         #: The tasks that are calling ``on_assigned`` now.
         self._asking: set[asyncio.Task[None]] = set()
-        #: Resolving this future cancels those calls.
+        #: Resolving this future cancels the running calls of ``on_assigned``.
         self._given_up: asyncio.Future[None] | None = None
         #: The member is leaving, so further changes of its assignment call no hook.
         self._leaving = False

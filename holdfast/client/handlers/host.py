@@ -29,9 +29,9 @@ from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 
-#: A worker whose event loop does not turn for this many seconds is stuck.
+#: A worker counts as stuck if its event loop is blocked for this many seconds.
 _BLOCKED_SECONDS = 5.0
-#: A stopped worker has this many seconds after the grace to leave its groups and to close its lifespan.
+#: After the grace period, a stopped worker has this many seconds to leave its groups and close its lifespan.
 _CLOSING_SECONDS = 60.0
 
 
@@ -100,7 +100,7 @@ class HandlerHost:
     @property
     def status(self) -> WorkerStatus:
         """Tell whether every handler can begin calls, and if not, why. Any thread may ask."""
-        # A lifespan may block the loop for long, to load a model for example, so only handlers count.
+        # Blocking counts only once handlers run, because a lifespan may block for long to load a model.
         if self._runners and (watch := self._watch) and watch.blocked_seconds >= _BLOCKED_SECONDS:
             return WorkerStatus(WorkerState.STUCK, "the event loop is blocked")
         if self._exit_by is None:
@@ -146,7 +146,7 @@ class HandlerHost:
                 async with self.starter.scope.open(lifespan):
                     await self._run(grace, signals, member_id, static_grace)
         except Exception as error:
-            # A web server awaits this task only at shutdown, so the error would be unseen until then.
+            # Log the error now, because a web server awaits this task only when it shuts down.
             unexpected = None if isinstance(error, HoldfastError) else error
             logger.error("run() ends with an error: %s", plain(str(error)), exc_info=unexpected)
             raise
@@ -199,7 +199,7 @@ class HandlerHost:
             for handler in self.handlers:
                 await self.starter.make_dead_letter_topic(handler.options)
         except HoldfastError as error:
-            # The members wait for the brokers, and make a missing topic when their join is refused.
+            # A retriable error is ignored, because each member creates a missing topic when it joins.
             if not error.retriable:
                 raise
 
@@ -228,7 +228,7 @@ class HandlerHost:
             self._loop.call_soon_threadsafe(self.stop, grace)
             return
         if not self._running:
-            with suppress(RuntimeError):  # Without a loop, no task can be about to run.
+            with suppress(RuntimeError):  # Without a running loop, no run can be about to start.
                 asyncio.get_running_loop().call_soon(self._stop_other_task, grace, asyncio.current_task())
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:
@@ -266,7 +266,7 @@ class HandlerHost:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             failures = [task.result() for task in done if not task.cancelled() and task.result()]
             if failures and any(runner.busy for runner in self._runners):
-                # The error is raised only after the grace, which long jobs may need in full.
+                # Log now, because the error is raised only after the grace period, which may be long.
                 logger.error("a handler has stopped, so the worker stops too", exc_info=failures[0])
             if not self._stopped and not self._restarts:
                 # A runner has failed or the client is closed, so the other runners stop gracefully.

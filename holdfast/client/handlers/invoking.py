@@ -29,9 +29,9 @@ from holdfast.errors import (
 #: These errors of a commit mean that the record is settled, or belongs to another member.
 _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, TransactionRefusedError)
 
-#: Opens the transaction that records are handled in; its commit settles them.
+#: This function opens the transaction in which records are handled. Its commit settles the records.
 OpenTransaction: TypeAlias = Callable[[Sequence[Record]], AbstractAsyncContextManager[Any]]
-#: Records of a batch that a handler was not called with, and why not.
+#: Maps each record of a batch that was not passed to the handler to the error that prevented it.
 Apart: TypeAlias = dict[Job, BaseException]
 
 

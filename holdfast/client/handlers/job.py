@@ -47,7 +47,7 @@ class CallState(Enum):
     COMMITTING = auto()
     #: The call was cancelled by its timeout.
     TIMED_OUT = auto()
-    #: The call was cancelled at the end of a stop's grace.
+    #: The call was cancelled at the end of a stop's grace period.
     STOPPED = auto()
     #: The call did not end when it was cancelled. Its records have their outcomes, but it keeps its slot.
     ABANDONED = auto()
@@ -82,7 +82,7 @@ class Job:
         self.record, self.queue_id, self.most, self.since = record, queue_id, most, since
         self.handler, self.skip = handler, skip
         self.state = OPEN
-        #: The job's place in the order of arrival.
+        #: The job's number in the order of arrival.
         self.number = 0
         #: The outcome that the runner has decided on.
         self.verdict: Verdict | None = None
@@ -106,7 +106,7 @@ class Call:
     task: asyncio.Task[Any] | None = None
     #: The call's context, which ties log lines about the call to its span.
     within: Context | None = None
-    #: The handler has got None for a deletion.
+    #: The handler was called with None, because the record is a deletion.
     takes_deletion = False
 
     def __init__(self, batch: Sequence[Job], since: float) -> None:
@@ -192,7 +192,7 @@ class Revoke(NamedTuple):
     """Tells the runner to let go of a partition that is idle, overdue or already gone."""
 
     partition: Partition
-    #: The monotonic time at which the partition moves anyway, or None if it has moved.
+    #: The monotonic time at which the partition moves even if the hook still runs. None: it has moved.
     until: float | None
 
 

@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 #: The loop is probed this many times per ack timeout, and at least once in ``_LONGEST_PAUSE`` seconds.
 _ASKED = 10
 _LONGEST_PAUSE = 1.0
-#: Warnings about one handler are this far apart, because it may block on every record.
+#: A handler is warned about at most once in this time, because it may block on every record.
 _SILENCE_SECONDS = 60.0
 
 
@@ -73,7 +73,7 @@ class LoopWatch:
                 except RuntimeError:
                     return  # The loop is closed.
             else:
-                # Pauses are added instead of timed, so that no handler is blamed if the whole process froze.
+                # Add the pause instead of reading a clock, so that a frozen process blames no handler.
                 self.blocked_seconds += pause
                 if self.blocked_seconds >= self._limit() and not self._blamed:
                     self._blame()

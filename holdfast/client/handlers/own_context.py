@@ -14,7 +14,7 @@ _ENDED = object()
 def in_own_context(call: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
     """Await a coroutine, and run each of its steps in one copy of the current context."""
     run, steps = copy_context().run, call.__await__()
-    # With a default, ``next`` ends a call without a StopIteration, which is slow to catch.
+    # `next` gets a default, because catching StopIteration at the end of each call is slow.
     awaited = run(next, steps, _ENDED)
     while awaited is not _ENDED:
         try:

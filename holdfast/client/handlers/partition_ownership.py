@@ -24,16 +24,16 @@ class PartitionOwnership:
     def __init__(self, queues: JobQueues, *, keeps: bool) -> None:
         self._queues = queues
         self._keeps = keeps
-        #: Since when partitions are this member's, as it was told last.
+        #: The fence of each partition in the broker's latest assignment.
         self._fences: Mapping[Partition, int] = {}
-        #: Those that hooks are told of, with their fences; and those that have been let go since.
+        #: The fences of the partitions that were passed to ``on_assigned``, and of those given up since.
         self._mine: dict[Partition, int] = {}
         self._let_go: dict[Partition, int] = {}
-        #: Those that go once nothing of them is at work, and by when they do.
+        #: The deadline of each revoked partition. A partition is given up earlier once no call uses it.
         self._going: dict[Partition, float] = {}
-        #: The same of those whose hook is called, which nobody outside has been told of; if ``keeps``.
+        #: With ``keeps``, the deadlines of the partitions whose ``on_revoked`` is still running.
         self._parting: dict[Partition, float] = {}
-        #: How often a partition's hook is still to say that it may be begun.
+        #: The number of pending ``on_assigned`` calls of each partition. Its records wait for them.
         self._awaited: Counter[Partition] = Counter()
 
     @property

@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 Prune: TypeAlias = Callable[[dict[Partition, int]], Any]
 PruneWithContext: TypeAlias = Callable[[dict[Partition, int], Context[Any]], Any]
 
-#: The first call comes within these seconds, so that a program that restarts often still prunes.
+#: The first call comes within this many seconds, so that a program that restarts often still prunes.
 _FIRST = 60.0
 
 

@@ -122,7 +122,7 @@ class JobQueues:
             if queue[0].handler is job.handler and queue[0].most == job.most:
                 batch.append(queue.popleft())
             elif queue[0].handler is not job.handler and not self.by_partition:
-                passed.append(queue.popleft())  # Ready jobs are of different queues, so no order is broken.
+                passed.append(queue.popleft())  # Ready jobs belong to different queues, so they may pass.
             else:
                 break
         queue.extendleft(reversed(passed))
@@ -156,7 +156,7 @@ class JobQueues:
             elif self.by_partition:
                 self._ready.append(behind.popleft())
             else:
-                # Brokers charge an overlong lease to the records that came first, so those begin first.
+                # Keep the order of arrival, because brokers blame an overlong lease on the oldest records.
                 insort(self._ready, behind.popleft(), key=_NUMBER)
 
     def trim(self, keep: int, longest_run: int) -> list[Job]:

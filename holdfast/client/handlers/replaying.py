@@ -14,9 +14,9 @@ from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 
-#: Seconds after which a replay is joined again if its stream has failed.
+#: If a replay's stream fails, the worker joins the replay again after this many seconds.
 _RETRY_S = 5.0
-#: Seconds that calls may take to finish when a replay is paused, cancelled or done: their timeout decides.
+#: The grace period when a replay ends or pauses. It is so long that only the calls' own timeouts matter.
 LEAVE_GRACE = 7 * 86_400.0
 
 
@@ -110,7 +110,7 @@ class Replaying:
         try:
             await runner.run()
         except UnknownReplayError:
-            self._forget(offer)  # It was cancelled.
+            self._forget(offer)  # The replay was cancelled.
         except HoldfastError as error:
             text = "group %s: replay %s failed in this worker, and live records continue: %s"
             logger.warning(text, self._group, plain(offer.name), plain(error.message))

@@ -67,11 +67,11 @@ logger = logging.getLogger(__name__)
 SWEEP = 0.1
 #: A worker task yields to the event loop after this many seconds, so that heartbeats are sent.
 _TURN = 0.01
-#: A replay yields sooner, because a live record needs several turns of the loop to reach its handler.
+#: A replay's task yields sooner, because a live record needs several turns of the loop to reach its handler.
 _REPLAY_TURN = 0.0002
-#: The ``ack_timeout`` of a group whose definition names none.
+#: The ``ack_timeout`` that applies if a group's definition has none.
 _ACK_TIMEOUT = 30.0
-#: The seconds to wait at the end for calls that ignore their cancellation, and for brokers after ``abort``.
+#: The runner waits this many seconds for calls that ignore cancellation, and for brokers after ``abort``.
 _LAST_WAIT = 1.0
 _ABANDONED = CallState.ABANDONED
 
@@ -119,7 +119,7 @@ class Runner:
             raise InvalidArgumentError(f"{handler!r} needs transactions", metadata={"field": "transaction"})
         self._batches = handler.options.batch is not None
         self._live = live
-        #: The runner that shares the slots with this one, while there is one.
+        #: The other runner, live or replay, with which this runner currently shares its slots.
         self._beside = live
         unknown = UnknownTypes(handler)
         self._core: RunnerCore = RunnerCore(
@@ -219,7 +219,7 @@ class Runner:
             if self.replays is not None:
                 await self.replays.wait()
         except asyncio.CancelledError:
-            # The client may stay open, and a member without a runner would keep its partitions forever.
+            # Leave the group, or a client that stays open would keep the member's partitions forever.
             self.abort()
             await self._leave()
             if self.replays is not None:
@@ -402,7 +402,7 @@ class Runner:
         """
         for decision in decisions:
             match decision:
-                # These two cases run for every record, and a pattern that captures fields is slow.
+                # These two cases run for every record, so they avoid slow patterns that capture fields.
                 case Settle():
                     self._member.settle(decision.record, decision.verdict)
                 case Begin():
@@ -429,7 +429,7 @@ class Runner:
             self._solo.look()
         if self._core.room > 0:
             self._room.set()
-        # A batch that waits to be filled may have set the timer for much later.
+        # Bring the timer forward if a batch that waits to be filled has set it for much later.
         if (self._timer is None or self._batches) and self._core.watched:
             sweep = self._timers.time() + SWEEP
             if sweep < self._timer_at:
@@ -547,7 +547,7 @@ class Runner:
             await self._handle(self._begun.popleft(), me)
             if self._loop.time() - turned > (_TURN if self._live is None else _REPLAY_TURN):
                 await asyncio.sleep(0)
-                turned = self._loop.time()  # The turns of other tasks do not count as this one's.
+                turned = self._loop.time()  # Time spent in other tasks does not count.
 
     async def _handle(self, call: Call, me: asyncio.Task[Any]) -> None:
         error: BaseException | None = None

@@ -18,7 +18,7 @@ logger = logging.getLogger("holdfast.client.handlers.combining")
 
 #: Brokers would refuse one of two members that differ in these options.
 _EQUAL = ("semantics", "ordering", "where")
-#: A member has one value of these options: that of the first handler which sets the option.
+#: A member has only one value of each of these options. The first handler that sets the option decides.
 _FIRST = (
     *("retry", "breaker", "on_unknown_type"),
     *(

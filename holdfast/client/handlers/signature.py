@@ -249,8 +249,8 @@ def _parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
 def _annotations(function: Callable[..., Any]) -> dict[str, Any]:
     """Return a function's annotations; those with names that are not defined are returned as text."""
     if sys.version_info >= (3, 14):
-        # Python evaluates annotations when they are first read. Those that it can evaluate stay objects,
-        # because they may name local classes.
+        # Python 3.14 evaluates annotations on first use. Only those that fail are read as text, because the
+        # others may name local classes.
         found = annotationlib.get_annotations(function, format=annotationlib.Format.FORWARDREF)
         if undefined := [name for name, hint in found.items() if _is_undefined(hint)]:
             written = annotationlib.get_annotations(function, format=annotationlib.Format.STRING)

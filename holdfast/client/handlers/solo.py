@@ -23,9 +23,9 @@ from holdfast.errors import HoldfastError
 
 logger = logging.getLogger(__name__)
 
-#: The seconds that a suspect waits for the leader's answer, and at first for running calls.
+#: The seconds for which a suspect waits for the leader's answer, and at first for running calls to end.
 PATIENCE = 10.0
-#: A handler whose calls end within this many seconds works on while a suspect waits for slower handlers.
+#: A handler whose calls end within this many seconds keeps working while a suspect waits for slower ones.
 _QUICK = 1.0
 
 
@@ -70,7 +70,7 @@ class Process:
             try:
                 runner.loop.call_soon_threadsafe(runner.follow)
             except RuntimeError:
-                self.working.discard(runner)  # Its loop is closed, so it runs nothing.
+                self.working.discard(runner)  # The runner's event loop is closed, so it runs no calls.
 
 
 THIS_PROCESS = Process()
@@ -149,7 +149,7 @@ class Solo:
                     patience = PATIENCE if await self._run_alone(patience) else doubled(patience, math.inf)
                 finally:
                     process.hold(is_held=False)
-                if len(process.runners) > 1:  # Paused runners hold no records, so any of them may have work.
+                if len(process.runners) > 1:  # Give the other runners as much time as the suspect took.
                     await self._until(lambda: False, self._timers.time() - began)
             finally:
                 process.line.remove(self)
@@ -174,7 +174,7 @@ class Solo:
             await self._wait_for_call(job)
         else:
             self._do(core.release_suspect(job))
-        # Until the leader has the outcome, it would blame this record for a crash in any other call.
+        # Wait until the leader has the outcome, or it would blame this record for another call's crash.
         await self._is_confirmed()
         return True
 

@@ -18,10 +18,10 @@ from holdfast.headers import REDRIVE_COUNT, TRACEPARENT, TRACESTATE
 
 _NOTHING: AbstractContextManager[None] = nullcontext()
 
-#: At most this many calls without a trace context begin a trace in each tenth of a second. Beginning a trace
-#: costs as much as a short handler, even if it is not sampled.
+#: Calls without a trace context start at most this many traces in a tenth of a second. Starting a trace costs
+#: as much as a short handler, even if the trace is not sampled.
 _ROOTS = 25
-#: After more than ``_FLOOD`` such calls in a tenth of a second, the lower limit applies, to save CPU.
+#: After ``_FLOOD`` calls without a context in a tenth of a second, the lower limit applies, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 200, 5
 _TENTH = 0.1
 #: A ``traceparent`` whose flags say that the trace is not sampled.
@@ -50,7 +50,7 @@ class Spans:
         self._roots = _ROOTS
         self._calls = 0
         self._refill_at = 0.0
-        #: The headers of the last span that was not sampled, and the span. Threads share this one tuple.
+        #: The last unsampled span with its two headers. They form one tuple, so that threads can share it.
         self._last: tuple[bytes | None, bytes | None, trace.Span] = None, None, trace.INVALID_SPAN
 
     def around(self, call: Call) -> AbstractContextManager[None]:

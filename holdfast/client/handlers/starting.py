@@ -48,10 +48,10 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A dead letter holds its record and the errors, so its topic must take this many bytes more.
+#: A dead letter holds its record and the errors, so its topic must accept this many more bytes.
 _DEAD_LETTER_ROOM = 16 << 10
-#: Publishers often start just before the first worker, so only this many records, or a record of this age,
-#: count as the backlog of a new group.
+#: A new group has a backlog only from this many records or this age on, because publishers often start just
+#: before the first worker.
 _BACKLOG_RECORDS = 100
 _BACKLOG_SECONDS = 600.0
 

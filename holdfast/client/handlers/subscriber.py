@@ -54,9 +54,9 @@ Around: TypeAlias = Callable[[Context], AbstractContextManager[Any] | AbstractAs
 
 _MAX_CONCURRENCY = 10_000
 _DAY = 86_400.0
-#: With ordering by partition, a member holds at least this many records, because they arrive in long runs.
+#: With ordering by partition, a member prefetches at least this many records, as they arrive in long runs.
 _PREFETCH_IN_ORDER = 1_000
-#: A member holds this many records for each record that it handles at once.
+#: A member prefetches this many records for each record that it can handle at the same time.
 _PREFETCH = 2
 _MAX_PREFETCH = 100_000
 #: In a replay with a rate, a member prefetches enough records for this many seconds.
@@ -160,7 +160,7 @@ class Options:
         for name, value in settings_in(self).items():
             setting = GROUP_SETTINGS[name]
             if setting.fixed:
-                setting.to_wire(value)  # A handler must name these, so None is refused too.
+                setting.to_wire(value)  # These settings are required, so None is refused too.
             elif setting.bounds:
                 setting.check(value)
         if self.settled_before:
@@ -286,7 +286,7 @@ class Handler(Generic[P, R]):
             text = 'takes a transaction: give semantics="exactly_once", or open one with bus.transaction()'
             _require(False, "handler", text)
         check_manager("around", options.around, plain="" if self.signature.is_async else "the handler")
-        #: A ``Dispatcher`` sets this. It returns a record's handler.
+        #: A function that returns a record's handler. A ``Dispatcher`` sets it.
         self.choose: Callable[[Record], AnyHandler] | None = None
         self.for_replays = self._replay_handler()
         # Attributes are not copied, because those of a callable object could overwrite the handler's.
@@ -349,7 +349,7 @@ class Handler(Generic[P, R]):
 
 AnyHandler: TypeAlias = Handler[Any, Any]
 
-#: For each module's name, its code and the handlers for no client that its latest import made.
+#: Maps a module's name to its code, and to the handlers without a client that its latest import created.
 MADE_AT_IMPORT: dict[str, tuple[CodeType, list[AnyHandler]]] = {}
 
 
@@ -358,7 +358,7 @@ def _note_made(handler: AnyHandler) -> None:
     frame = sys._getframe(2)
     while frame.f_code.co_name != "<module>":
         if frame.f_code.co_flags & inspect.CO_OPTIMIZED or frame.f_back is None:
-            return  # A function may make any number of handlers, and its caller gets them.
+            return  # A function created the handler, so the function's caller is responsible for it.
         frame = frame.f_back
     module = frame.f_globals.get("__name__", "")
     if module not in MADE_AT_IMPORT or MADE_AT_IMPORT[module][0] is not frame.f_code:

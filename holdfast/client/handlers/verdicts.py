@@ -76,7 +76,7 @@ class Verdicts:
         if isinstance(error, asyncio.CancelledError) and (call.lost or stopping):
             return RELEASE
         options = call.options(self._options)
-        # If the transaction for an ACK of the user's rule fails, that rule could ask for another for ever.
+        # Skip the user's rule if the commit of its own ACK has failed, or the two could loop forever.
         is_second = any(job.verdict is ACK for job in call.batch)
         verdict = classify(error, options.fatal, None if is_second else options.classify)
         if call.takes_deletion and verdict.error.startswith(PARSER_ERRORS):

@@ -32,7 +32,7 @@ from holdfast.errors import HoldfastError, InvalidArgumentError, RecordTooLargeE
 from holdfast.records import Compression, Headers
 from holdfast.v1 import bus_pb2
 
-#: Bound on the batches of one request; brokers take 16 MiB, gRPC 64 MiB, but larger requests are no faster.
+#: The maximum bytes of one request. Brokers accept 16 MiB and gRPC 64 MiB, but larger requests are no faster.
 _MAX_REQUEST_BYTES = 4 << 20
 
 #: The maximum number of batches in a request. The brokers work on one request while the client encodes the
@@ -50,14 +50,14 @@ MAX_RECORDS = 4096
 #: acknowledgement are then small in comparison.
 _WELL_FILLED = 64 << 10
 
-#: The client refuses a record by a topic's limit only if the brokers named that limit within this time.
+#: The client refuses a record as too large only if it has looked up the topic's limit within this time.
 _LIMIT_SECONDS = 1.0
 
 _hash_key = xxhash.xxh64_intdigest
 
 #: Picks the entries at certain indexes from a list of values, keys or times.
 _Pick = Callable[[Sequence[Any]], Sequence[Any]]
-#: Holds one call's records for one partition: their indexes, a ``_Pick`` of those, their values and size.
+#: One call's records for one partition: their indexes, a ``_Pick`` for the indexes, their values, their size.
 _Piece = tuple[list[int], _Pick, Sequence[bytes], int]
 
 
@@ -93,7 +93,7 @@ class Batcher(Settlement):
     ) -> None:
         super().__init__(buffer, compression, on_lost, on_settled)
         self._priority: Any = int(priority)
-        #: Requests for these topics name no priority, so that the topic's own priority applies.
+        #: Requests for these topics carry no priority, so that the topic's own priority applies.
         self.go_by_topic: set[str] = set()
         self._traced = traced
         self._producer_id = producer_id
@@ -149,7 +149,7 @@ class Batcher(Settlement):
         if size > _MAX_RECORD_BYTES or 0 < topic.max_record_bytes < size - RECORD_OVERHEAD:
             if size > _MAX_RECORD_BYTES or self._now() < topic.looked_up + _LIMIT_SECONDS:
                 raise _too_large(size - RECORD_OVERHEAD, topic)
-            self._on_doubt(topic)  # The limit may have been raised, so the brokers judge this record.
+            self._on_doubt(topic)  # The limit may have been raised, so the brokers decide about this record.
         if key:
             queue = topic.queues[_hash_key(key) % topic.partitions] if topic.partitions else topic.sticky
         else:
@@ -372,7 +372,7 @@ class Batcher(Settlement):
         batches: list[PublishBatch] = []
         size = 0
         emptied: list[PartitionQueue] = []
-        # Only the partitions that are pending now count: later records must wait and form larger batches.
+        # Only the partitions that are pending now are sent. Later records wait and form larger batches.
         to_send = topic.left_over or len(topic.pending)
         for queue in topic.pending:
             if len(batches) == _MAX_REQUEST_BATCHES:

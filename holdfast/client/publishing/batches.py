@@ -20,7 +20,7 @@ from holdfast.v1 import bus_pb2
 
 #: The approximate bytes that a buffered record needs in addition to its key and value.
 RECORD_OVERHEAD = 64
-#: The recent records without a key are spread over about this many turns.
+#: Records without a key change partition about this many times over the number of recent such records.
 TURNS = 16
 
 _make_ack = partial(tuple.__new__, Ack)
@@ -88,9 +88,9 @@ class Delivery:
             self.future.set_result([ack for _, ack in self._acks])
 
 
-#: Consecutive records of a batch that one call of ``publish_many`` handed over: the call, the index of the
-#: first record within the batch, the number of records, and the index of the first record within the call.
-#: It is a plain tuple, because a call makes one for each partition.
+#: Consecutive records of a batch that came from one call of ``publish_many``: the call, the index of the
+#: first record within the batch, the number of records, and the index of the first record within the call. It
+#: is a plain tuple for speed, because a call makes one for each partition.
 Share = tuple[Delivery, int, int, int]
 
 
@@ -133,7 +133,7 @@ class PublishBatch:
         self.times: list[int] = []
         #: The headers of the records that have any, by index within the batch.
         self.headers: dict[int, Headers] = {}
-        #: One entry per record, or None while no record has a future.
+        #: The future of each record. The list is None while no record has a future.
         self.futures: list[AckFuture | None] | None = None
         #: The runs of records that calls of ``publish_many`` wait for, in order.
         self.shares: list[Share] = []
@@ -141,9 +141,9 @@ class PublishBatch:
         self.watchers: list[asyncio.Future[None]] = []
         self.size = 0
         self.count = 0
-        #: The serialised batch, in parts; empty before it is made and after it was settled.
+        #: The parts of the encoded batch. It is empty before the batch is encoded and after it is settled.
         self.data: tuple[bytes, ...] = ()
-        #: The value is -1 until the batch is first sent.
+        #: The sequence number of the first record. It is -1 until the batch is first sent.
         self.base_sequence = -1
         self.epoch = 0
         self.uncertain = False
@@ -357,7 +357,7 @@ class PartitionQueue:
 
     def new_epoch(self, batches: Sequence[PublishBatch]) -> None:
         """Begin a new epoch for the queue's last ``batches``. Earlier batches keep their sequences."""
-        # The epoch exceeds that of every partition of the topic, so that all can adopt it in `join_epoch`.
+        # The new epoch is the topic's highest, so that all partitions can adopt it in `join_epoch`.
         self.topic.epoch += 1
         self.epoch = self.topic.epoch
         self.next_sequence = 0
@@ -422,20 +422,21 @@ class TopicQueue:
         self.epoch = epoch
         self.partitions = 0
         self.max_record_bytes = 0
-        #: The time at which the brokers named that limit.
+        #: The time at which the client last looked up the topic's size limit.
         self.looked_up = 0.0
         self.queues: list[PartitionQueue] = []
         self.unrouted = PartitionQueue(self, -1)
         #: Records without a key go to this queue until its open batch is closed, or its turn ends.
         self.sticky = self.unrouted
-        #: The number of recent records without a key, and the number at which the turn ends.
+        #: The number of recent records without a key, and the count at which the next partition gets its
+        #: turn.
         self.keyless = 0
         self.turn_ends = 1
         #: The second in which ``keyless`` was last halved.
         self.cooled = 0
         #: The number of requests in flight.
         self.in_flight = 0
-        #: Queues that hold something to send, oldest first.
+        #: The queues that have something to send, oldest first.
         self.pending: dict[PartitionQueue, None] = {}
         #: The producer will check this topic without another call of ``on_work``.
         self.armed = False
@@ -443,7 +444,7 @@ class TopicQueue:
         self.hurried = False
         #: The linger time is over, so small batches may be sent too.
         self.due = False
-        #: The number of partitions whose batches were ready, but too many for the last request.
+        #: The number of partitions whose batches were ready, but did not fit into the last request.
         self.left_over = 0
 
     def begin_turn(self) -> None:

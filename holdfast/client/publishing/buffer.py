@@ -62,7 +62,7 @@ class Buffer:
 
     def _lacks(self, size: int, topic: str | None) -> bool:
         used = self.used_for(topic)
-        # A buffer that holds only throttled topics' records will not empty soon, so any record may go ahead.
+        # Throttled topics' records will not leave soon, so a large record does not wait for them.
         own = self.used - (0 if topic is None else self.throttled_bytes(topic))
         return used + size > self.capacity and (own > 0 or used >= self.capacity)
 

@@ -46,13 +46,13 @@ from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, records_pb2
 from holdfast.v1.methods import EventBus
 
-#: Brokers take no more of them in one call.
+#: Brokers accept at most this many records with idempotency keys in one call.
 MAX_RECORDS = 1000
-#: What does not fit a message, whatever brokers are set to.
+#: A larger record does not fit into a gRPC message, whatever the brokers' limits are.
 _MAX_RECORD_BYTES = 60 << 20
-#: Seconds by which a publish outlives its call: the call's end says what may have become of the record.
+#: A publish times out this many seconds after its call, so that it can report the call's more exact error.
 _LAST_WORD = 0.5
-#: Seconds; a timer that fires just before a deadline must not make a sender spin.
+#: The shortest sleep in seconds, so that a timer that fires just before a deadline causes no busy loop.
 _SHORTEST_SLEEP = 0.001
 
 logger = logging.getLogger("holdfast.client.idempotent")
@@ -212,7 +212,7 @@ class KeyedProducer:
         for queue in self._queues.values():
             self._fail(queue, [*queue.under_way, *queue.waiting], error)
             queue.waiting.clear()
-            queue.sender = None  # somebody may be in flush()
+            queue.sender = None  # A caller of flush() may be waiting for the sender to end.
         self._expiry.close()
         exit_guard().release(self)
 
@@ -226,7 +226,7 @@ class KeyedProducer:
         queue.size += item.size
         if queue.sender is None:
             exit_guard().hold(self)
-            # It begins after this turn of the loop: what is handed in together travels together.
+            # The task starts in the next turn of the loop, so records of this turn share one request.
             queue.sender = self._loop.create_task(self._send_all(queue))
 
     async def _send_all(self, queue: _Queue) -> None:
@@ -240,13 +240,13 @@ class KeyedProducer:
                     await self._send(queue, items, window)
                 queue.under_way = []
         except Exception as failure:
-            # Nothing may wait for a sender that has failed through a fault of ours.
+            # This is a bug in the client. Fail all records, so that no caller waits forever.
             logger.exception("publishing to %s stopped unexpectedly", queue.topic)
             error = InternalError(f"the producer stopped unexpectedly: {failure!r}")
             self._fail(queue, [*queue.under_way, *queue.waiting], error)
             queue.waiting.clear()
         finally:
-            # Also when it was cancelled, as all tasks are at the end of a program: flush() waits for it.
+            # This also runs on cancellation at a program's end, because flush() waits for the sender.
             queue.sender = None
         del self._queues[queue.topic, queue.lane]
         if not self._queues:
@@ -255,13 +255,13 @@ class KeyedProducer:
     async def _window(self, queue: _Queue) -> float:
         """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""
         topic, found = queue.topic, self._lanes.topics.get(queue.topic)
-        # Records that come during the lookup have later deadlines, and get a lookup of their own.
+        # Records that arrive during the lookup have later deadlines, and get their own lookup.
         asking = len(queue.waiting)
         try:
             if found is None or not found.limits.idempotency_ttl_ms:
                 left = max(item.deadline for item in queue.waiting) - self._loop.time()
                 found = await self._lanes.look_up(topic, max(left, 0.001))
-            # Brokers that do not know keys would ignore them. Their topics have no window.
+            # Old brokers silently ignore idempotency keys. Their topics are recognised by having no key TTL.
             if not found.limits.idempotency_ttl_ms:
                 raise FailedPreconditionError(
                     idempotency_ttl_advice(topic), metadata={"field": "idempotency_key", "topic": topic}
@@ -345,7 +345,7 @@ class KeyedProducer:
                 raise InternalError(f"{len(response.positions)} places for {len(items)} records")
         except InvalidArgumentError as error:
             if len(items) > 1:
-                # One of them is refused, which one is not said; the others must not suffer.
+                # The broker does not say which record it refuses, so each half is sent separately.
                 middle = len(items) // 2
                 await self._send(queue, items[:middle], window)
                 await self._send(queue, items[middle:], window)
@@ -405,7 +405,7 @@ class KeyedProducer:
             if no_room and self._fails_at_once and not tries.uncertain:
                 raise error
             if tries.uncertain:
-                # For so long after the first try that may have been stored, a repeat is known as one.
+                # Brokers recognise a duplicate only within the key TTL after the first uncertain attempt.
                 until = min(until, began + window)
             delay = backoff.delay(error)
             if self._loop.time() + delay < until:

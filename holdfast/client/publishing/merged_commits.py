@@ -17,15 +17,15 @@ from holdfast.client.publishing.transaction import Transaction, TransactionResul
 from holdfast.client.transport.connection import Tries
 from holdfast.errors import ClosedError, HoldfastError, OutcomeUnknownError
 
-#: A larger transaction goes alone, so that it delays no small one.
+#: A larger transaction is committed by itself, so that it delays no small one.
 _MAX_PART_BYTES = 16 << 10
-#: Brokers take 1,024 batches in a transaction, and make spans for 64 of its records.
+#: The limits of one merge. Brokers accept 1,024 batches in a transaction, and make spans for 64 records.
 _MAX_BYTES, _MAX_RECORDS, _MAX_SAMPLED = 1 << 20, 1_024, 64
-#: A merge of parts that consume nothing has fewer records, because it has no prefetch to bound a burst.
+#: The record limit of a merge that consumes nothing. It is lower, because no prefetch bounds such a burst.
 _MAX_UNCONSUMED = 256
-#: So many merges leave at once. The rest of a burst waits for them, at most for these seconds.
+#: This many merges are in flight at once. The rest of a burst waits for them, at most this many seconds.
 _AT_ONCE, _BURST_SECONDS = 4, 5.0
-#: New parts wait for the commits in flight at most this many seconds, so that a stuck one holds up no other.
+#: New parts wait at most this many seconds for commits in flight, so that a stuck commit blocks no other.
 _LINGER_SECONDS = 0.05
 #: New parts are collected for at most this many turns of the event loop.
 _TURNS = 16
@@ -36,9 +36,9 @@ class _Kind(NamedTuple):
 
     topics: frozenset[str]
     delay_topics: frozenset[str]
-    #: Brokers with a full disk refuse records, but still cancel them.
+    #: Parts with and without records stay apart: a full disk refuses records, but not cancellations.
     has_records: bool
-    #: Brokers apply ``refuse_partial_repeat`` to a whole transaction, so such parts leave one by one.
+    #: Brokers apply ``refuse_partial_repeat`` to a whole transaction, so parts that set it are not merged.
     is_separate: bool
 
     @classmethod
@@ -58,7 +58,7 @@ class Merge:
         self.parts: dict[Transaction, asyncio.Future[TransactionResult | None]] = {}
         self.share = 0.0
         self.task: asyncio.Task[None] | None = None
-        #: This future is cancelled when the last caller has left.
+        #: This future is cancelled when no caller waits for the merge any more.
         self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def leave(self, part: Transaction) -> None:
@@ -142,7 +142,7 @@ class MergedCommits:
         answers = {part: answer for part, answer in merge.parts.items() if not answer.done()}
         places = [place for part in answers for _, records in part._consumed.values() for place in records]
         if len(set(places)) < len(places):
-            # Brokers would settle the record once for both parts. Alone, the second part is refused.
+            # Two parts consume one record. Brokers can refuse the second only if the parts go separately.
             merge.send_rest_alone()
             return
         try:
@@ -166,7 +166,7 @@ async def _send_merged(whole: Transaction, parts: list[Transaction]) -> list[Tra
         return await whole._send_merged(parts, tries)
     except HoldfastError as error:
         if whole._consumed:
-            # A part that went alone now might be refused, although the merged transaction has stored it.
+            # The merge may have been stored, so a part that was now sent alone could be refused wrongly.
             if error.retriable and tries.uncertain:
                 raise
         elif error.retriable or isinstance(error, ClosedError):

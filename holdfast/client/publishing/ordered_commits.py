@@ -23,7 +23,7 @@ class _Call:
         self.merge: Merge | None = None
         #: This event is set when the call has joined a merge, or never will.
         self.placed = asyncio.Event()
-        #: This future is done when the client no longer sends this call or an earlier one.
+        #: This future is done once the client has stopped sending this call and all earlier ones.
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def wait_for_earlier(self) -> None:
@@ -53,7 +53,7 @@ class OrderedCommits:
         self._latest.update(dict.fromkeys(names, call))
         self._under_way += 1
         try:
-            # A lone call has nothing to wait for.
+            # A call is merged only if other calls are under way.
             if (self._under_way > 1 or call.earlier) and (result := await self._merge(part, call)):
                 return result
             call.placed.set()
@@ -72,7 +72,8 @@ class OrderedCommits:
                     merge = self._merges.open_for(part)
                     if merge is None or any(each.merge is not merge for each in call.earlier):
                         await call.wait_for_earlier()
-                # Only a handler's transactions are known to consume for the same member.
+                # A part that consumes records is not merged here, because parts may belong to different
+                # members.
                 call.merge = None if part._consumed else self._merges.add(part)
                 call.placed.set()
                 if call.merge is not None and (result := await call.merge.parts[part]):

@@ -8,8 +8,8 @@ from holdfast.client.transport.backoff import longest_wait
 from holdfast.common.backoff import doubled
 from holdfast.errors import OverloadedError
 
-#: After repeated refusals, a topic's pause grows between these seconds even if the broker asks for less,
-#: because each refusal also fails the later requests of the stream.
+#: After repeated refusals, a topic's pause doubles from the first to the longest of these times, even if the
+#: broker asks for less. Each refusal is costly, because it also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
 #: A longer requested pause means an exceeded quota, and counts as a refusal with ``when_refused="fail"``.
@@ -32,9 +32,9 @@ class Pauses:
         #: The end of each topic's pause. The empty name stands for all topics.
         self._until: dict[str, float] = {}
         self._refusals: dict[str, tuple[float, OverloadedError]] = {}
-        #: How often in a row a topic was refused.
+        #: The number of consecutive refusals of each topic.
         self.rows: dict[str, int] = {}
-        #: Topics whose last answer from a broker was a refusal, or asked for a pause.
+        #: The topics whose last answer from a broker was a refusal or asked for a pause.
         self.throttled: set[str] = set()
         #: The number of refusals, and the total seconds of all pauses.
         self.refused_count = 0

@@ -58,8 +58,8 @@ _STUCK_SECONDS = 15.0
 _DRAIN_SECONDS = 0.25
 #: After a topic is refused, the producer waits this long before it opens a stream for the other topics.
 _AGAIN_SECONDS = 0.005
-#: publish_many hands over this much at a time, so that others get their turn. With 1 MiB, records whose keys
-#: spread over 1,000 partitions travel in batches of 20 instead of 50, at half the speed.
+#: publish_many buffers this many bytes at a time, so that other callers get their turn. With 1 MiB, records
+#: whose keys spread over 1,000 partitions travel in batches of 20 instead of 50, at half the speed.
 _CHUNK_BYTES = 4 << 20
 logger = logging.getLogger("holdfast.client.producer")
 
@@ -117,7 +117,7 @@ class Producer:
         self._fails_at_once = options.when_refused == "fail"
         self._expiry = Expiry(self._loop)
         self._lookups: dict[str, asyncio.Task[None]] = {}
-        #: The task that asks for a topic's limit again. No record waits for it.
+        #: The task that looks up a topic's size limit again in the background.
         self._refreshing: asyncio.Task[None] | None = None
         self._lost: HoldfastError | None = None
         self._failed_sends = FailedSends()
@@ -270,7 +270,7 @@ class Producer:
             return self._batcher.whole_batches(values, room)
         count = len(values)
         size = sum(map(len, values)) + RECORD_OVERHEAD * count
-        # The pieces are equal, because a small last piece would make small batches, which may have to wait.
+        # The pieces are equal in size, because a small last piece would make small batches that linger.
         return -(-count // -(-size // room))
 
     async def flush(self) -> None:
@@ -393,7 +393,7 @@ class Producer:
                     self._last_answer = self._loop.time()
                 self._outbox.append(batcher.message(request))
                 if topic.left_over:
-                    # This request is written before the next one is encoded.
+                    # Let this request be written before the next one is encoded.
                     self._outbox_filled.set()
                     self._hurry(topic)
                     break
@@ -417,7 +417,7 @@ class Producer:
         if self._batcher.is_idle():
             self._batcher.rest()
             exit_guard().release(self)
-        else:  # Ticks continue during close(), which only deadlines can end if no broker answers.
+        else:  # Ticks continue during close(), which needs the deadlines if no broker answers.
             self._ticker = self._loop.call_later(_TICK_SECONDS, self._tick)
 
     def _resume(self) -> None:
@@ -434,7 +434,7 @@ class Producer:
 
     def _on_lost(self, topic: str, error: HoldfastError) -> None:
         self._lost = self._lost or error
-        if not isinstance(error, ClosedError):  # Whoever ends the client reports the unsent records.
+        if not isinstance(error, ClosedError):  # The code that closes the client reports unsent records.
             self._failed_sends.log(topic, error, self._loop.time())
 
     # -- topics ------------------------------------------------------------------------

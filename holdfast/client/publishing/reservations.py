@@ -50,7 +50,7 @@ class Reservations:
             may_send.set_result(True)
         elif any(result.request_id == request_id for result in response.results):
             if not response.reserve_first:
-                # An older broker has taken the reservation for a request without records.
+                # An older broker has mistaken the reservation for a request without records.
                 self.wanted = False
                 raise UnavailableError("the broker does not support reservations")
             may_send.set_result(False)

@@ -47,11 +47,11 @@ from holdfast.errors import (
 from holdfast.records import Compression
 from holdfast.v1 import bus_pb2
 
-#: A batch whose sequence the broker refuses gets a new epoch at most this often.
+#: A batch whose sequence number the broker refuses gets a new epoch at most this many times.
 _MAX_RESTARTS = 3
 
-#: A batch may stay open this long for each partition of its topic that has something to send, but only for
-#: this share of its timeout. A record that joins a batch late has the batch's earlier deadline.
+#: A batch may stay open this long for each busy partition of its topic, but at most for this share of its
+#: timeout, because a record that joins a batch late gets the batch's earlier deadline.
 _OPEN_SECONDS_PER_PARTITION = 0.001
 _OPEN_SHARE_OF_TIMEOUT = 0.05
 
@@ -135,7 +135,7 @@ class Settlement:
             if request.error is None or is_uncertain(request.error):
                 for batch in request.batches:
                     batch.uncertain = True
-        # Batches are queued again first, because `_judge` must find all batches behind a refused one.
+        # Requeue the batches first, because `_judge` must find all batches that follow a refused one.
         queues = dict.fromkeys(batch.queue for request in under_way for batch in request.batches)
         for queue in queues:
             queue.waiting.extendleft(reversed(queue.in_flight))

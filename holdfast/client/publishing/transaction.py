@@ -46,18 +46,18 @@ from holdfast.text.arguments import parsing
 from holdfast.text.positions import parse_due
 from holdfast.v1 import bus_pb2
 
-#: What brokers take in one transaction, in bytes of keys, values and headers.
+#: Brokers accept at most this many bytes of keys, values and headers in one transaction.
 MAX_BYTES = 16 << 20
-#: Brokers know the answer of a transaction for a minute: it must not be repeated later.
+#: Retries end after this time, because brokers remember a transaction's result for only a minute.
 _LONGEST_SECONDS = 50.0
-#: One round of tries. Each asks anew under which lease the records are this member's: a change of
-#: leader gives out new ones.
+#: The length of one round of attempts. Each round looks up the records' leases again, because a new leader
+#: issues new leases.
 _ROUND_SECONDS = 2.0
 _RECONNECT_SECONDS = 0.05
-#: A leader that does not know a session is a new one, most likely: so long the member may take to notice.
+#: A leader that does not know the session is probably new. The member gets this long to notice and rejoin.
 _NOTICE_SECONDS = 3.0
 
-#: Somebody else has the records now, or has settled them.
+#: These errors mean that another member now holds the records, or has settled them.
 _REFUSED = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError)
 
 
@@ -93,7 +93,7 @@ class Leaseholder(Consumer, Protocol):
         ...
 
 
-#: A member, its record, and the session and lease under which the member has it.
+#: A member, its record, and the session and lease under which the member holds the record.
 _Lease = tuple[Leaseholder, Record, tuple[str, tuple[int, int] | None]]
 
 
@@ -145,15 +145,15 @@ class Transaction:
             transaction_id=transaction_id, refuse_partial_repeat=refuse_partial_repeat
         )
         self._topics: dict[str, bus_pb2.TopicRecords] = {}
-        #: Of each record, its topic and number there.
+        #: The topic of each published record, and the record's number among that topic's records.
         self._order: list[tuple[str, int]] = []
         self._bytes = self._sampled = 0
         self._consumed: dict[int, tuple[Consumer, dict[tuple[str, int, int], Record]]] = {}
         self._result: TransactionResult | None = None
         self._over = False
-        #: The loop's time at which the commit gives up. Without one, the timeout begins with the first try.
+        #: The loop's time at which the commit gives up. With 0, the timeout begins with the first attempt.
         self._deadline = 0.0
-        #: Sends the transaction. The client and a handler's runner each put a sender here that merges.
+        #: The function that sends the transaction. The client and the runner set one that merges commits.
         self._sender: Callable[[Transaction], Awaitable[TransactionResult]] = Transaction._send
 
     @property
@@ -243,7 +243,7 @@ class Transaction:
         elif isinstance(at, datetime):
             change.at_us = to_us(at, "at")
         else:
-            # Seconds since 1970 would pass for microseconds, and the record would be delivered at once.
+            # A number is refused: Unix seconds would be read as microseconds, and so be due at once.
             raise InvalidArgumentError(
                 f"at must be a datetime with a time zone, not {type(at).__name__}", metadata={"field": "at"}
             )
@@ -274,7 +274,7 @@ class Transaction:
                 raised, and the transaction abandoned, if two deliveries of one record are consumed.
         """
         self._check_open()
-        # Records handed to other threads lead back to their member through its wrapper.
+        # A record that was handed to another thread refers to its member through a wrapper.
         source = getattr(record.subscription, "subscription", record.subscription)
         if not (_has_leases(source) or _has_places(source)):
             raise FailedPreconditionError(
@@ -352,8 +352,8 @@ class Transaction:
         try:
             response = await self._commit(Tries())
         except TransactionRefusedError:
-            # Brokers deliver nothing again that a member still works on, as far as they know. Whoever catches
-            # this may say something else of the records first.
+            # Release the records, or brokers would not deliver them again. The release is deferred, so that
+            # the code that catches this error can settle them in another way first.
             for source, record, _ in leases:
                 asyncio.get_running_loop().call_soon(source.release, record)
             raise
@@ -401,13 +401,13 @@ class Transaction:
             response = await self._connection.call(method_for(blank), blank, left)
         except HoldfastError:
             return False  # The caller reports that the outcome is unknown.
-        # The response is the first transaction's. A merged one has no delay, or at least one for each part.
+        # Brokers answer with the first result for this id. Only the blank request has exactly one delay.
         return len(response.delays) == 1
 
     def _conclude(self, response: bus_pb2.TransactResponse, leases: list[_Lease]) -> TransactionResult:
         """Tell the members that their records are settled, and return the result."""
         if response.repeated_call:
-            # A claim that was granted since shows a seek, which brokers before 0.6 do not announce.
+            # A lease that was renewed after the commit means a seek. Brokers before 0.6 do not announce it.
             for before, (source, record, lease) in zip(leases, self._leases(), strict=True):
                 if lease[1] is not None and lease != before[2]:
                     source.release(record)
@@ -445,14 +445,14 @@ class Transaction:
                     patient = now < unknown_since + _NOTICE_SECONDS
                 else:
                     patient = False
-                # Between two connections of a member its records have other leases, or none yet.
+                # The refusal is final only if no member was reconnecting, which changes its leases.
                 if not patient and sessions == self._sessions() and all(sessions):
                     raise _refused(error) from error
                 failed: HoldfastError = error
             except HistoryChangedError as error:
-                failed = error  # The next round checks whether it names offsets of the old history.
+                failed = error  # The next round checks whether the request names offsets of the old history.
             except HoldfastError as error:
-                # The cause may lie in a record that one part consumes, so the parts retry alone.
+                # One part's consumed record may be the cause, so the parts of a merge retry separately.
                 if not error.retriable or (is_merged and self._consumed and not tries.uncertain):
                     raise
                 failed = error
@@ -564,7 +564,7 @@ def _align_keys(records: bus_pb2.TopicRecords, added: int) -> None:
 
 
 def _has_leases(source: object) -> TypeGuard[Leaseholder]:
-    # To compare with the protocol, member by member, would take a third of a millisecond.
+    # `isinstance` with the protocol would check each of its members, which takes a third of a millisecond.
     return hasattr(source, "lease") and not getattr(source, "by_place", False)
 
 

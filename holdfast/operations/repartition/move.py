@@ -25,7 +25,7 @@ from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
-#: Brokers tell only how many records are settled above a floor, so each of them costs a call.
+#: Brokers report only the number of settled records above a floor, so finding each of them costs a call.
 MAX_SETTLED_ABOVE = 20_000
 _AT_ONCE = 32
 _POLL_SECONDS = 0.2
@@ -85,13 +85,13 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
     in_old, in_new = await _settled(bus, group, old), await _settled(bus, group, new)
     before_route = await bus.cut()
     await bus.wait_for_route(route.name, timeout=timeout)
-    # The route may have made dead letters during the waits, and the group may have changed.
+    # Check again: during the waits, the route may have made dead letters, and the group may have changed.
     await _check_movable(bus, route, group)
     end = await bus.cut()
 
     first: dict[int, int] = {}
     skipped: dict[int, array[int]] = defaultdict(lambda: array("q"))
-    # A byte for each offset from the old floor on says whether that record has a copy.
+    # For each offset from the old floor on, one byte says whether the record has a copy.
     copied: dict[int, bytearray] = defaultdict(bytearray)
     erased: set[bytes | None] = set()
     waiting = 0
@@ -116,7 +116,7 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
                 skipped[record.partition].append(record.offset)
     await _check_copied(bus, old, name, in_old, copied, erased, before_route)
 
-    # A seek would forget what a group that reads both topics has settled in the new one.
+    # A group that already reads both topics is not moved, or it would forget what it has settled.
     if not definition.reads(new):
         await bus.seek_group(name, new, end)
         if first:
@@ -244,7 +244,7 @@ async def _check_copied(
         at = record.offset - settled.floors.get(record.partition, 0)
         # Compaction may have removed a copy in favour of the copy of a later record with the same key.
         identity = record.key if is_compacted and record.key and not record.redriven else record[:3]
-        # No route copies the tombstone of an erase, but the new topic has its own if the erase named both.
+        # Routes do not copy an erasure's tombstone, but an erasure of both topics leaves one in each.
         has_twin = record.key in erased and is_from_erase(record.value, record.headers)
         if has_twin or any(copied[record.partition][at : at + 1]):
             missing.pop(identity, None)

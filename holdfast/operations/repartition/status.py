@@ -47,7 +47,7 @@ async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float =
     """
     route = await find_route(bus, old)
     behind = [each async for each in _of_delayed(bus, old, route.to)]
-    with suppress(FailedPreconditionError):  # Brokers that cannot answer have no grants or quotas.
+    with suppress(FailedPreconditionError):  # Brokers that lack this call have no grants or quotas.
         if (await bus.check_access("", "manage", "*")).allowed:
             behind += [each async for each in _of_grants(bus, old, route.to)]
             behind += [each async for each in _of_quotas(bus, old, route.to)]

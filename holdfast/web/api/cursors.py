@@ -17,9 +17,9 @@ from holdfast.web.api.bodies import with_plus
 from holdfast.web.offsets import format_offsets, parse_offsets
 
 _CURSOR = re.compile(r"([^@]+)(?:@([0-9a-f]{8})(?:~([^~]*)(?:~([0-9a-f]{8})~([^~]+))?)?)?")
-#: Replaces the end in the last id of an event stream.
+#: The last id of an event stream has this word in place of the end position.
 FINISHED = "finished"
-#: So many partitions are searched for a time at once.
+#: At most this many partitions are searched for a time at once.
 _CONCURRENT_SEARCHES = 16
 
 

@@ -35,7 +35,7 @@ from holdfast.web.api.times import DurationText, read_seconds
 from holdfast.web.streams import wait_for_disconnect
 from holdfast.web.visitors import Bus, wait_for_sign_out
 
-#: Stands between the group's name and the brokers' token; neither contains it.
+#: Separates the group's name from the brokers' token. Neither can contain this character.
 _SEPARATOR = "~"
 _MAX_TOKENS = 10_000
 _MAX_RECORDS = 1000
@@ -50,7 +50,7 @@ _ANY_VALUE = WithJsonSchema(
 _S = TypeVar("_S", bound=Struct)
 _R = TypeVar("_R")
 _Topic = Annotated[str, Meta(pattern=NAME_PATTERN)]
-#: JSON has one kind of number, so 10.0 is a whole one.
+#: JSON has only one kind of number, so 10.0 counts as a whole number.
 _Whole = Annotated[float, Meta(multiple_of=1, extra_json_schema={"type": "integer"})]
 _Seconds = Annotated[float, Meta(ge=0, le=_MAX_DELAY, description="Seconds.")] | DurationText
 
@@ -220,7 +220,7 @@ async def receive(
     else:
         found = await call()
     if found is None:
-        # The acks may not have arrived, and an empty answer would say that they have.
+        # Raise an error, because an empty answer would confirm acks that may not have arrived.
         if asked.acks or asked.nacks:
             raise UnavailableError("the call was interrupted; repeat it with its acks and nacks")
         found = ReceivedList()

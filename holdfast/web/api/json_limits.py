@@ -16,11 +16,11 @@ from holdfast.web.refusals import check_limit
 
 MAX_RECORDS = 100_000
 MAX_HEADERS = 1_000_000
-#: A body may have more headers if it has so many bytes for each, so the limit grows with `--max-body`.
+#: A body may have more headers if it has this many bytes for each, so the limit grows with `--max-body`.
 _BYTES_PER_HEADER = 12
-#: Brokers accept 64 by default.
+#: This is far above the 64 headers of a record that brokers accept by default.
 MAX_HEADERS_OF_RECORD = 10_000
-#: The largest valid request to settle has about half as many.
+#: The largest valid request to settle records has about half as many strings.
 MAX_STRINGS = 200_000
 
 

@@ -13,7 +13,7 @@ from holdfast.web.refusals import check_limit
 NDJSON = "application/x-ndjson"
 
 _MEDIA_TYPE = re.compile(r"(application|text)/(x-)?(ndjson|jsonl|json-?lines)")
-#: Python has further codecs that are no character sets, and some of them take quadratic time.
+#: Only real character sets are accepted. Python has other codecs, some of which take quadratic time.
 _CHARSET = re.compile(r';\s*charset="?((?:utf-?(?:16|32)|iso-8859|latin|windows-|cp)[\w-]{0,8})', re.I | re.A)
 
 

@@ -75,7 +75,7 @@ def describe(
     responses[429]["headers"] = _RETRY_AFTER
     extra = {} if takes is None else {"requestBody": {"required": not optional, "content": _content(takes)}}
     described = {str(status): each for status, each in responses.items()}
-    # Unless a route declares 422, FastAPI describes its own; the console answers invalid parameters with 400.
+    # Declaring 422 stops FastAPI from describing its own. The console answers invalid parameters with 400.
     return {"responses": {422: {}}, "openapi_extra": extra | {"responses": described}}
 
 

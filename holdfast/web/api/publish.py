@@ -207,7 +207,7 @@ async def _publish_body(
     try:
         return await store("content-type")
     except RecordTooLargeError:
-        # Release 0.4 kept no content type, and stored every body that fits without it.
+        # Store the record without its content type, as release 0.4 did, in case it then fits.
         answer = await store()
         answer.headers["Holdfast-Ignored"] = "Content-Type"
         return answer
@@ -246,7 +246,7 @@ async def _prepare_events(
         info = await bus.topic(topic)
         has_window, is_compacted = bool(info.idempotency_ttl_ms), bool(info.compact_after_ms)
     except (UnknownTopicError, PermissionDeniedError):
-        # The publish decides: it may create the topic, and its refusal names the grant that a sender needs.
+        # Leave the error to the publish, which may create the topic or name the missing grant.
         has_window = is_compacted = False
     for event in events:
         if query.delay is not None or query.at is not None:
@@ -264,7 +264,7 @@ async def _store_batch(
     """Store records. Those without an idempotency key get one from the request's key and their position."""
     shares_key = False
     if idempotency_key is not None:
-        # The hash has a fixed length, so that each key of the request leaves space for the record's number.
+        # The request's key is hashed to a fixed length, which leaves space for each record's number.
         prefix = sha256(idempotency_key.encode("latin-1")).hexdigest()[:32]
         for number, record in enumerate(found):
             if record.idempotency_key is None:

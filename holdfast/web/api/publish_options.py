@@ -26,7 +26,7 @@ MAX_COPIED_BYTES = 64 << 20
 MAX_COPIED_HEADERS = 64 * counting.MAX_RECORDS
 
 _CREDENTIALS = ("authorization", "proxy-authorization", "cookie")
-#: Knative sends `reply`, and takes an answer that is neither empty nor an event for a failure.
+#: Matches a preference for an empty answer. Knative sends `reply`, and treats any other body as an event.
 _PREFERS_EMPTY = re.compile(r'(^|,)\s*(return\s*=\s*"?minimal"?|reply)\s*($|[,;])', re.IGNORECASE)
 
 
@@ -112,7 +112,7 @@ def _add_headers(record: NewRecord, added: list[Header], kept: list[Header]) -> 
     headers = ([Header(name, text) for name, text in own.items()] if isinstance(own, dict) else own) + added
     taken = {header.name for header in headers}
     if TRACEPARENT in taken:
-        # The request's state belongs to another trace.
+        # The record has its own trace, to which the request's tracestate does not belong.
         taken.add(TRACESTATE)
     record.headers = headers + [header for header in kept if header.name not in taken]
 

@@ -12,7 +12,7 @@ from holdfast import Record
 from holdfast.web.api.bodies import Strict
 from holdfast.web.api.times import DurationText, TimeText, read_due, read_seconds, read_timestamp
 
-#: Ten years, which is the brokers' limit.
+#: The longest delay is ten years, which is the brokers' limit.
 MAX_DELAY_SECONDS = 315_360_000
 
 _QUOTE, _BACKSLASH = b'"\\'

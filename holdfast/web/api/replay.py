@@ -211,10 +211,10 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
                 if (text := await reader.take(record)) is not None:
                     records.append(msgspec.Raw(text))
                     size += len(text)
-            # Batches that have arrived already would otherwise keep other requests waiting.
+            # Yield, or buffered batches would keep other requests waiting.
             await asyncio.sleep(0)
     if not more:
-        # A caller that goes on after the last page asks for what is new.
+        # The end is dropped, so that a caller that continues after the last page gets new records.
         reader.cursor.end = ""
     missed = {"missed": reader.cursor.missed} if reader.cursor.missed else {}
     return {"records": records, "next": str(reader.cursor), "more": more, **reader.take_failures(), **missed}
@@ -223,7 +223,7 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
 async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
     if reader.cursor.missed:
         yield event(msgspec.json.encode({"missed": reader.cursor.missed}).decode(), name="missed")
-    # An id without data is no event, but a caller that reconnects continues from it.
+    # An id without data fires no event, but a caller that reconnects continues from that id.
     yield f"id: {reader.cursor}\n\n".encode()
     async with reader.batches(follow=True, timeout=_FOLLOW_TIMEOUT) as batches:
         async for batch in batches:
@@ -235,7 +235,7 @@ async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
                 if len(chunk) >= _WRITE_BYTES:
                     yield bytes(chunk)
                     chunk.clear()
-                    # Writing to a fast caller never waits, and other requests need their turn.
+                    # Yield to other requests, because writing to a fast caller never waits.
                     await asyncio.sleep(0)
             if reader.failures.count:
                 chunk += event(msgspec.json.encode(reader.take_failures()).decode(), name="skipped")

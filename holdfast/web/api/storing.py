@@ -14,7 +14,7 @@ from holdfast.web.api.json_limits import MAX_HEADERS
 from holdfast.web.api.records import NewRecord
 from holdfast.web.refusals import check_limit
 
-#: So many records and headers of a request are in flight together, under one timeout.
+#: At most this many records and headers of a request are in flight together, under one timeout.
 MAX_IN_FLIGHT = 20_000
 
 

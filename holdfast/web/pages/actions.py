@@ -7,7 +7,7 @@ from fastapi.responses import RedirectResponse
 
 from holdfast.web.pages.wording import link
 
-#: An address names one of these messages and never carries a text, so a link cannot put words on a page.
+#: A URL names one of these messages and never carries text, so a link cannot put words on a page.
 DONE = {
     "published": "The record was published.",
     "moved": "The seek is done.",

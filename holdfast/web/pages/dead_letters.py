@@ -36,7 +36,7 @@ _MAX_CAUSES = 20
 #: The rate that the form proposes, in records per second.
 _FIRST_RATE = 100
 _PROGRESS_SECONDS = 0.25
-#: Quoted texts and words with digits differ from record to record. A status code tells errors apart.
+#: Quoted texts and words with digits are ignored when errors are grouped, except for status codes.
 _DETAILS = re.compile(r"""((?:HTTP|status|answered|Errno) \d+)|'[^']*'|"[^"]*"|[\w-]*\d[\w-]*""")
 
 

@@ -74,7 +74,7 @@ def draw(summary: Summary, routes: Sequence[RouteInfo]) -> FlowMap:
     for box in others:
         if box.kind == "group" and (name := dead_letters[box.name]):
             dead = topics.setdefault(name, _topic(name))
-            # The layout needs an order of the boxes, so an arrow that would close a circle is left out.
+            # An arrow that would close a cycle is left out, because the layout must sort the boxes.
             if not _leads_to(dead, box):
                 box.targets.append(dead)
     return _lay_out([*topics.values(), *others])
@@ -100,7 +100,7 @@ def _lay_out(boxes: list[Box]) -> FlowMap:
     try:
         order = list(TopologicalSorter({box: box.targets for box in boxes}).static_order())[::-1]
     except CycleError:
-        # Brokers refuse circles, but routes may change between two pages of their list.
+        # Brokers refuse cycles, but routes may have changed between two pages of their list.
         order = boxes
     for box in order:
         for target in box.targets:

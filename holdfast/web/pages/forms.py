@@ -51,7 +51,7 @@ class Fields(dict[str, str]):
         """Return a position as the command line spells it, or None if the field is empty."""
         text = self.text(name)
         position = read_position(text, name, Cut.parse) if text else None
-        # The form shows a relative time again, so it has whole seconds; "now" must not lie in the past.
+        # A relative time is rounded to seconds for display. "now" is not, or it would lie in the past.
         if isinstance(position, datetime) and relative_us(text):
             return position.replace(microsecond=0)
         return position

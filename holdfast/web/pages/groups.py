@@ -23,7 +23,7 @@ from holdfast.web.visitors import Bus
 router = APIRouter(prefix="/groups")
 
 _MAX_STUCK = 20
-#: The page gathers this many records by their error. An action covers all records, and counts them first.
+#: The page groups this many records by their error. An action covers all records, and counts them first.
 _MAX_GATHERED = 2_000
 
 Action = Literal["retry", "dead-letter", "discard"]

@@ -16,7 +16,7 @@ WIDTH, HEIGHT = 360, 100
 _Measure = Callable[[ActivitySample], float | None]
 #: A young cluster's plots show the shortest of these periods that holds all samples.
 _WINDOW_MINUTES = (2, 5, 15, 30, 60)
-#: A line is interrupted where samples are further apart.
+#: A line is interrupted where two samples are more than this many seconds apart.
 _GAP_SECONDS = 35
 _MAX_TIPS = 60
 
@@ -103,7 +103,7 @@ def _plot(
             # The closing step of zero length draws a dot for a single sample.
             path += f"M{points}h0"
             area += f"M{x_of(run[0][0])},{HEIGHT} {points}V{HEIGHT}Z"
-        # The newest sample may be a follower's, which has no latency, until the leader takes its own.
+        # The newest sample may be a follower's, which has no latency. Then the previous sample is shown.
         latest = measure(samples[-1])
         lines.append(Line(label, text_of(measure(samples[-2]) if latest is None else latest), path, area))
     step = math.ceil(len(shown) / _MAX_TIPS)

@@ -36,7 +36,7 @@ async def error_page(request: Request, error: HoldfastError, status: int) -> Res
         target = getattr(request.state, "next", asked if request.method == "GET" else "/")
         refusal = error if request.url.path == "/sign-in" else None
         if request.headers.get("authorization", "").lower().startswith("basic "):
-            # A browser would take 401 for a refusal of the proxy's password, and ask for it again.
+            # A browser would take 401 as a refusal of the proxy's password, and would prompt again.
             status = HTTPStatus.FORBIDDEN
         return page(request, "sign_in.html", status, next=target, error=refusal)
     passing = status in PASSING
@@ -47,6 +47,6 @@ async def error_page(request: Request, error: HoldfastError, status: int) -> Res
         heading=_HEADINGS.get(status, "Something went wrong"),
         error=error,
         passing=passing,
-        # An action is never repeated without the person, because it may have been carried out.
+        # Only a GET is retried automatically, because an action may have been carried out.
         retries=passing and request.method == "GET",
     )

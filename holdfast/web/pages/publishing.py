@@ -48,7 +48,7 @@ class Draft:
     @classmethod
     def copied(cls, record: Record) -> Draft:
         """Copy a record without the headers that Holdfast wrote, which describe only the original."""
-        # These two headers belong to the event itself, and not to its way through the cluster.
+        # These two headers are kept, because they describe the event itself.
         of_event = (EVENT_FORM, EVENT_EMPTY)
         headers = [each for each in record.headers if each[0] in of_event or not each[0].startswith(OWN)]
         return cls(record.key, record.value, headers)

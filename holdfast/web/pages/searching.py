@@ -39,7 +39,7 @@ _PROGRESS_SECONDS = 0.2
 #: A search by key asks the brokers about this many records at once.
 _LOOKUPS = 8
 
-#: What the groups did with a record, and their last errors.
+#: What the groups did with a record and their last errors, or else the error of the lookup.
 Outcomes = tuple[FoundRecord, dict[str, str]] | HoldfastError
 
 
@@ -175,7 +175,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
             if now - told >= _PROGRESS_SECONDS:
                 told = now
                 yield status("Searching.")
-            # Batches that have arrived already would otherwise keep other requests waiting.
+            # Yield, or buffered batches would keep other requests waiting.
             await asyncio.sleep(0)
     yield status("The search is complete.", "end", complete=True)
 
