@@ -119,7 +119,7 @@ class RecordsSkipped:
 class RecordsCharged:
     """Reports that failed attempts or parks of a defined group's records became durable.
 
-    ``cause`` is one of nack, rejected, parked.
+    ``cause`` is one of nack, rejected, parked. A nack that plans a retry is also reported as postponed.
     """
 
     group: str

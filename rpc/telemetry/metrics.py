@@ -42,6 +42,7 @@ _COUNT_BUCKETS = [1.0, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000]
 #: Names the counter for each way in which a member can fail a record.
 _CAUSES = {
     "nack": "nacks",
+    "postponed": "postponed",
     "rejected": "rejected",
     "parked": "parked",
 }
@@ -288,6 +289,7 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
             ("acks", "Records that members acknowledged, by group"),
             ("released", "Records that members returned without an attempt, by group"),
             ("nacks", "Failed attempts that members reported, by group"),
+            ("postponed", "Nacks that planned a retry without an error, as RetryLater does, by group"),
             ("expired", "Records whose ack timeout or max_lease expired, by group"),
             ("lost", "Records that were taken back because their member died or disconnected, by group"),
             ("rejected", "Records that members rejected permanently, by group"),

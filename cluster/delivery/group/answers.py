@@ -213,6 +213,7 @@ class Answers:
 
     def _report(self, charges: list[Charge], now: float) -> None:
         causes = Counter(_CAUSES[charge.cause] for charge in charges if charge.cause in _CAUSES)
+        causes.update("postponed" for it in charges if _CAUSES.get(it.cause) == "nack" and it.is_postponed)
         for cause, records in causes.items():
             self.state.context.tell(RecordsCharged(self.state.name, cause, records))
         failed = sum(charge.cause in _CAUSES and not (charge.dead or charge.by_filter) for charge in charges)

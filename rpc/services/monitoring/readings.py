@@ -42,8 +42,9 @@ class Readings:
         """Count a group's deliveries and failed attempts."""
         if isinstance(event, RecordsDelivered) and event.group:
             self.count("delivered", event.group, event.records)
-        elif isinstance(event, RecordsCharged) and event.cause == "nack":
-            self.count("failed", event.group, event.records)
+        elif isinstance(event, RecordsCharged) and event.cause in ("nack", "postponed"):
+            # A planned retry is a nack, but no failure.
+            self.count("failed", event.group, event.records if event.cause == "nack" else -event.records)
 
     def count(self, name: str, subject: str, amount: int = 1) -> None:
         """Add to a count of the last minutes."""
