@@ -8,6 +8,7 @@ import pytest
 
 from holdfast.cli.run import command_tree
 from holdfast.rpc.settings import load
+from tests.support.prometheus import alert_rules
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 ON_CALL = (DOCS / "operate/on-call.md").read_text()
@@ -17,6 +18,14 @@ BOTH = ON_CALL + (DOCS / "operate/production.md").read_text()
 def test_each_alert_has_one_row():
     rules = set(re.findall(r"- alert: (\w+)", (DOCS / "telemetry/alerts.yml").read_text()))
     assert sorted(re.findall(r"`(Holdfast\w+)`", ON_CALL)) == sorted(rules)
+
+
+def test_each_alert_has_a_description_and_a_link_to_its_row():
+    for rule in alert_rules():
+        notes = rule["annotations"]
+        assert len(notes["description"].split()) > 4, rule
+        page, _, anchor = notes["runbook_url"].partition("#")
+        assert f'<a id="{anchor}"></a>`{rule["alert"]}`' in (DOCS.parent / page).read_text()
 
 
 def test_each_symptom_has_a_command_and_a_link():

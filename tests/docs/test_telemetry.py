@@ -30,6 +30,7 @@ QUIET = {
     'holdfast_erase_waiting{instance="n1"}': "0x480",
     'holdfast_erase_waiting{instance="n2"}': "0x480",
     'up{job="holdfast",instance="n1"}': "1x480",
+    'holdfast_cluster_voters{instance="n1"}': "1x480",
     'holdfast_leader{instance="n1"}': "1x480",
     'holdfast_leader{instance="n2"}': "0x480",
     'holdfast_has_leader{instance="n1"}': "1x480",
@@ -162,7 +163,7 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
             'holdfast_settle_acks_total{group="g"}': "0+10x400 4000x80",
             'holdfast_group_lag_seconds{group="g",topic="t",partition="0"}': "1x400 1+15x80",
         },
-        {"HoldfastGroupWithoutMembers", "HoldfastGroupStandsStill", "HoldfastGroupLate"},
+        {"HoldfastGroupWithoutMembers"},
     ),
     "a route waits, fails and misses records": (
         {
@@ -348,7 +349,7 @@ def test_dead_letters_that_wait_for_a_day_raise_an_alert_across_a_change_of_lead
     }
     test = {"interval": "1m", "input_series": [series], "promql_expr_test": [firing]}
     (group,) = yaml.safe_load(RULES.read_text())["groups"]
-    group["rules"] = [rule for rule in group["rules"] if rule["alert"] == "HoldfastDeadLettersWait"]
+    group["rules"] = [rule for rule in group["rules"] if rule.get("alert") == "HoldfastDeadLettersWait"]
     (alone := tmp_path / "alone.yml").write_text(json.dumps({"groups": [group]}))
     _promtool("test", tmp_path, {"rule_files": [str(alone)], "tests": [test]})
 

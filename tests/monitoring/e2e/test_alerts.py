@@ -7,10 +7,7 @@ stay so for minutes.
 from __future__ import annotations
 
 import asyncio
-import json
-import re
 import shutil
-import signal
 import subprocess
 import sys
 import urllib.request
@@ -27,12 +24,11 @@ from holdfast.cluster.archive.ownership import trace_name
 from holdfast.errors import DeadlineExceededError
 from holdfast.file_stores.targets import Directory
 from holdfast.operations.checkup import check_up
+from tests.support.prometheus import STEP_S, firing, parse
 from tests.support.shell import environment
 from tests.support.waiting import eventually
 
-RULES = Path(__file__).resolve().parents[3] / "docs" / "telemetry" / "alerts.yml"
-NAMED = frozenset(re.findall(r"\bholdfast_\w+", RULES.read_text()))
-STEP_S = 15
+_AGES = "holdfast_group_overdue_seconds", "holdfast_archive_lag_seconds"
 
 Moment = dict[str, float]
 
@@ -48,19 +44,11 @@ class Watched:
     def scrape(self) -> Moment:
         found: Moment = {}
         for node, page in self._pages.items():
-            up = f'up{{job="holdfast",instance="{node}"}}'
             try:
                 with urllib.request.urlopen(f"http://{page}/metrics", timeout=10) as answer:
-                    lines = answer.read().decode().splitlines()
+                    found |= parse(node, answer.read().decode())
             except OSError:
-                found[up] = 0
-                continue
-            found[up] = 1
-            for line in lines:
-                series, _, value = line.rpartition(" ")
-                name, _, labels = series.partition("{")
-                if name in NAMED:
-                    found[f'{name}{{instance="{node}"' + (f",{labels}" if labels else "}")] = float(value)
+                found |= parse(node, None)
         return found
 
     async def stays(self, minutes: float, shows: Callable[[Moment], bool] = lambda _: True) -> None:
@@ -70,7 +58,7 @@ class Watched:
             # All but the age of what waits stays as it is.
             self._stored.append(
                 {
-                    name: value + step * STEP_S if "_lag_seconds{" in name and value else value
+                    name: value + step * STEP_S if name.startswith(_AGES) and value else value
                     for name, value in found.items()
                 }
             )
@@ -82,31 +70,9 @@ class Watched:
         """The alert did not fire in the first ten minutes, and does at the end."""
         if shutil.which("promtool") is None:
             pytest.skip("the metrics were right, but the rule needs promtool")
-        names = {name for moment in self._stored for name in moment}
-        series = [
-            {"series": name, "values": " ".join(str(moment.get(name, "stale")) for moment in self._stored)}
-            for name in sorted(names)
-        ]
-        firing = f'count(ALERTS{{alertname="{alert}",alertstate="firing"}}) > bool 0'
-        test = {
-            "interval": f"{STEP_S}s",
-            "input_series": series,
-            "promql_expr_test": [
-                {"expr": firing, "eval_time": "9m", "exp_samples": []},
-                {
-                    "expr": firing,
-                    "eval_time": f"{(len(self._stored) - 1) * STEP_S}s",
-                    "exp_samples": [{"labels": "{}", "value": 1}],
-                },
-            ],
-        }
-        path = folder / "test.yml"
-        rules = {"rule_files": [str(RULES)], "evaluation_interval": f"{STEP_S}s", "tests": [test]}
-        path.write_text(json.dumps(rules))  # JSON is YAML
-        done = subprocess.run(
-            ["promtool", "test", "rules", path], capture_output=True, text=True, timeout=60, check=False
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
+        times = firing(self._stored, folder)[alert.removeprefix("Holdfast")]
+        assert times[0] > 9 * 60
+        assert times[-1] == (len(self._stored) - 1) * STEP_S
 
 
 @pytest.fixture(scope="module")
@@ -204,8 +170,7 @@ async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_frozen_consumer(watched: Watched, tmp_path: Path) -> None:
-    """Its work stands still at once; after a while it is no member any more."""
+async def test_a_killed_consumer(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await bus.create_topic("parcels")
         consumer = subprocess.Popen(
@@ -215,11 +180,10 @@ async def test_a_frozen_consumer(watched: Watched, tmp_path: Path) -> None:
         )
         try:
             await watched.stays(10, some("holdfast_group_members", 1, "post"))
-            consumer.send_signal(signal.SIGSTOP)
+            consumer.kill()
+            await watched.stays(0, some("holdfast_group_members", 0, "post"))
             await bus.publish("parcels", b"1")
-            await watched.stays(5, some("holdfast_group_lag", 1, "post"))
-            watched.expect("HoldfastGroupStandsStill", tmp_path)
-            await watched.stays(2, some("holdfast_group_members", 0, "post"))
+            await watched.stays(2.5, some("holdfast_group_lag", 1, "post"))
             watched.expect("HoldfastGroupWithoutMembers", tmp_path)
         finally:
             consumer.kill()

@@ -23,7 +23,7 @@ async def secure(scene, broker_days=365, **auth):
     return directory
 
 
-@row("expiry")
+@row("expiry", "CertificateExpires", minutes=1)
 async def a_brokers_certificate(scene):
     await secure(scene, broker_days=3)
     assert "certificate of n1" in (yield).title
@@ -55,7 +55,7 @@ async def a_caller_with_few_rights(scene):
     yield
 
 
-@row("client_certificate")
+@row("client_certificate", "CertificateExpires", minutes=1)
 async def the_certificate_of_a_worker(scene):
     directory = await secure(scene)
     worker = await scene.connect(**files(directory.issue_client("shop", days=3).folder))

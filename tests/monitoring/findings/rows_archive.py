@@ -50,7 +50,7 @@ async def a_broker_that_starts_without_the_archive(scene):
     mount()
 
 
-@row("archive_behind", "ArchiveBehind", status=1)
+@row("archive_behind", "ArchiveBehind", "ArchiveFails", status=1, minutes=17)
 async def hours_without_the_archive(scene):
     mount = await unmount(scene)
     scene.skip(3 * 3600)
@@ -71,7 +71,7 @@ async def credentials_that_cannot_delete(scene):
     scene.patch.undo()
 
 
-@row("archive_reads", "ArchiveDamaged", status=1)
+@row("archive_reads", "ArchiveDamaged", "ArchiveFails", status=1)
 async def a_damaged_object(scene):
     next((await archive(scene)).rglob("*.chunks")).write_bytes(b"rot")
     await scene.bus.verify_archive()
@@ -79,7 +79,7 @@ async def a_damaged_object(scene):
     await scene.run("holdfast archive forget old --yes")
 
 
-@row("erase_stuck", "EraseStuck", status=1)
+@row("erase_stuck", "EraseStuck", status=1, minutes=17)
 async def an_erase_beside_an_unknown_object(scene):
     Directory(await archive(scene)).write(UNKNOWN, b"")
     with pytest.raises(DeadlineExceededError):
@@ -123,7 +123,7 @@ async def the_trace_of_a_copy(scene):
     await scene.run(f"holdfast archive set {folder} --take-over --yes")
 
 
-@row("backup_stopped")
+@row("backup_stopped", "BackupStopped", minutes=1)
 async def a_backup_whose_target_is_full(scene):
     """The broker sends the second backup whole, so only the client knows that it has failed."""
     bus = await scene.begin()

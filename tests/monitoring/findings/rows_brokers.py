@@ -33,7 +33,7 @@ def forget_elections(scene):
     scene.patch.setattr(scene.clock, "now", lambda: now() + timedelta(hours=1))
 
 
-@row("no_cluster", "NoLeader", status=1)
+@row("no_cluster", "NoLeader", "BrokerDown", status=1)
 async def a_lost_majority(scene):
     await scene.begin(3)
     for node_id in ("n2", "n3"):
@@ -61,6 +61,19 @@ async def a_stopped_broker(scene):
     await scene.begin(3)
     await scene.stop(node_id := await scene.follower())
     assert node_id in (yield).title
+    await scene.start(node_id)
+
+
+@row("broker_down", "BrokerDown", minutes=4)
+async def a_broker_that_drops_out_of_service_discovery(scene):
+    """The standby keeps the number of targets as high as the number of voters."""
+    await scene.begin(3, site="east")
+    node_id = await scene.follower()
+    await scene.add("n4", site="west")
+    await scene.doctor(lambda found: not found)
+    await scene.stop(node_id)
+    scene.undiscovered.add(node_id)
+    yield
     await scene.start(node_id)
 
 
@@ -181,7 +194,7 @@ async def commits_that_take_a_second(scene):
     scene.skip(300)
 
 
-@row("cluster_full", "StorageFull")
+@row("cluster_full", "StorageFull", "StorageNearlyFull")
 async def a_full_quota(scene):
     await scene.begin(quota_bytes=GIB)
     scene.set_usage("n1", used=GIB - MIB)
@@ -253,7 +266,7 @@ async def two_sites(scene):
     return bus
 
 
-@row("standby_behind", "StandbyBehind")
+@row("standby_behind", "StandbyBehind", "BrokerDown")
 async def a_stopped_standby(scene):
     bus = await two_sites(scene)
     await scene.stop("n2")
@@ -346,6 +359,7 @@ async def many_subscriptions(scene):
 async def a_clock_that_is_set(scene):
     await (await scene.begin()).activity()
     scene.clock.wrong = 20
+    await scene.bus.publish("orders", b"1")
     yield
     await scene.bus.activity()
     scene.skip(900)

@@ -1,6 +1,5 @@
 """The rows about groups, routes, named replays and outboxes."""
 
-import asyncio
 from dataclasses import replace
 
 import grpc
@@ -13,6 +12,8 @@ from tests.support.waiting import eventually
 from .scene import row
 
 DAY = 86_400
+#: `blocked_route` raises these alerts, because a member hangs.
+BLOCKED = "RouteWaits", "BacklogFull", "KeyStuck"
 
 
 async def group(scene, records=1, **options):
@@ -22,6 +23,10 @@ async def group(scene, records=1, **options):
     await bus.create_group("billing", GroupDefinition(topics=["orders"], **options))
     await bus.publish_many("orders", [b"no json"] * records, [str(key) for key in range(records)])
     return bus
+
+
+async def succeed(order: bytes) -> None:
+    """Handle a record at once."""
 
 
 async def fail(bus):
@@ -36,7 +41,7 @@ async def handle(bus):
             await bus.settle(acks=[each.token for each in records])
 
 
-@row("group_behind", "GroupLate", "GroupWithoutMembers", "GroupStandsStill")
+@row("group_behind", "GroupWithoutMembers")
 async def a_group_without_workers(scene):
     bus = await group(scene)
     scene.skip(300)
@@ -44,7 +49,49 @@ async def a_group_without_workers(scene):
     await handle(bus)
 
 
-@row("stuck")
+@row("group_behind", "GroupStandsStill", minutes=3)
+async def a_topic_that_no_worker_reads(scene):
+    bus = await scene.begin()
+    await bus.create_topic("refunds")
+    await bus.create_group("billing", GroupDefinition(topics=["orders", "refunds"]))
+    await scene.work(succeed)
+    await bus.publish("refunds", b"1")
+    await scene.watch(1)
+    yield
+    await scene.work(succeed, "refunds")
+
+
+@row("group_behind", "GroupLate", minutes=10)
+async def a_worker_that_is_too_slow(scene):
+    bus = await group(scene, 100, ordering="none")
+
+    async def handle_one():
+        await bus.settle([each.token for each in await bus.receive("billing", max_records=1, wait=30)])
+
+    scene.meanwhile = handle_one
+    await scene.watch(1)
+    yield
+    await handle(bus)
+
+
+@row("stuck", "KeyStuck", minutes=10)
+async def a_key_that_keeps_failing(scene):
+    bus = await scene.begin()
+    broken = {b"bad"}
+
+    async def bill(order: bytes) -> None:
+        if order in broken:
+            raise ValueError("no such customer")
+
+    await scene.work(bill, ordering="key", retry=Retry(initial=20, maximum=120))
+    await bus.publish_many("orders", [b"bad", b"good"], ["ada", "ada"])
+    await scene.watch(1)
+    yield
+    broken.clear()
+    await scene.watch(2)
+
+
+@row("stuck", "KeyStuck")
 async def a_parked_record(scene):
     bus = await group(scene)
     async with bus.join("billing") as member:
@@ -147,7 +194,7 @@ async def unblock(scene):
     await handle(scene.bus)
 
 
-@row("route_waits", "RouteWaits")
+@row("route_waits", *BLOCKED)
 async def a_route_with_a_full_target(scene):
     await blocked_route(scene)
     yield
@@ -221,14 +268,14 @@ async def a_relay_that_has_stopped(scene):
     await bus.report_outbox("outbox", "", 0)
 
 
-@row("backlog_full", "BacklogFull")
+@row("backlog_full", *BLOCKED)
 async def a_group_at_its_backlog_limit(scene):
     await blocked_route(scene)
     assert "copies" in (yield).title
     await unblock(scene)
 
 
-@row("timers_overdue", "TimersOverdue")
+@row("timers_overdue", "TimersOverdue", *BLOCKED)
 async def a_delayed_record_for_a_full_topic(scene):
     bus = await blocked_route(scene)
     await bus.publish_later("copies", b"3", delay=1)
@@ -241,9 +288,14 @@ async def a_publisher_with_a_misspelt_topic(scene):
     bus = await scene.begin()
     raw = Client(scene.endpoints[0])
     scene.push_async_callback(raw.close)
-    for _ in range(31):
-        with pytest.raises(grpc.aio.AioRpcError):
-            await raw.publish(b"1", "misspelt")
+
+    async def publish(times=4):
+        for _ in range(times):
+            with pytest.raises(grpc.aio.AioRpcError):
+                await raw.publish(b"1", "misspelt")
+
+    await publish(31)
+    scene.meanwhile = publish
     assert "UNKNOWN_TOPIC" in (yield).title
     await bus.create_topic("misspelt")
     scene.skip(360)
@@ -251,11 +303,17 @@ async def a_publisher_with_a_misspelt_topic(scene):
 
 @row("failed_attempts", "RetryStorm")
 async def a_third_of_the_attempts_fail(scene):
-    bus = await group(scene, 30, ordering="none")
-    records = await bus.receive("billing", max_records=30, wait=30)
-    await bus.settle(acks=[it.token for it in records[10:]], nacks=[Nack(it.token) for it in records[:10]])
-    scene.skip(5)
-    await handle(bus)
+    bus = await group(scene, 0, ordering="none")
+
+    async def work():
+        await bus.publish_many("orders", [b"1"] * 30)
+        records = await bus.receive("billing", max_records=30, wait=30)
+        await bus.settle([it.token for it in records[10:]], nacks=[Nack(it.token) for it in records[:10]])
+        scene.skip(5)
+        await handle(bus)
+
+    await work()
+    scene.meanwhile = work
     yield
     scene.skip(360)
 
@@ -276,26 +334,8 @@ async def a_route_that_retention_overtakes(scene):
 async def a_group_that_has_lost_a_topic_of_its_handler(scene):
     bus = await scene.begin()
     await bus.create_topic("refunds")
-
-    async def start_worker():
-        worker = await scene.connect()
-
-        @worker.subscriber(["orders", "refunds"], group="billing")
-        async def bill(order: bytes) -> None:
-            """Do nothing."""
-
-        running = asyncio.create_task(worker.run(signals=False))
-
-        async def stop():
-            worker.stop()
-            await running
-
-        scene.push_async_callback(stop)
-        await eventually(lambda: worker.ready)
-        return stop
-
-    stop = await start_worker()
+    stop = await scene.work(succeed, ["orders", "refunds"])
     await bus.put_group("billing", replace((await bus.group("billing")).definition, topics=["orders"]))
     yield
     await stop()
-    await start_worker()
+    await scene.work(succeed, ["orders", "refunds"])

@@ -17,6 +17,8 @@ from holdfast.operations.checkup import check_up
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
+from holdfast.rpc.telemetry import source
+from tests.support import prometheus
 from tests.support.brokers import until_all_vote
 from tests.support.clocks import SkippingClock
 from tests.support.waiting import eventually
@@ -31,17 +33,19 @@ class Row(NamedTuple):
     kind: str
     alerts: tuple[str, ...]
     status: int
+    minutes: int
 
 
-def row(kind, *alerts, status=0):
+def row(kind, *alerts, status=0, minutes=8):
     """Declare a row: an async generator that causes a finding, yields once, and then follows the advice.
 
     Args:
         kind: of the finding, which the ``yield`` returns after its printed command has run.
-        alerts: those that the same cause raises, without the prefix "Holdfast".
+        alerts: all that the same cause raises, without the prefix "Holdfast".
+        minutes: the alerts fire within this time after the finding.
         status: the exit status of the printed command.
     """
-    return lambda play: ROWS.append(Row(play, kind, alerts, status))
+    return lambda play: ROWS.append(Row(play, kind, alerts, status, minutes))
 
 
 class _BrokerClock(SkippingClock, Clock):
@@ -52,15 +56,23 @@ class _BrokerClock(SkippingClock, Clock):
     def wall_us(self):
         return super().wall_us() + int(self.wrong * 1e6)
 
+    def time(self):
+        return self.monotonic()
+
     def now(self):
         return datetime.fromtimestamp(self.wall_us() / 1e6, UTC)
 
 
 class Scene(AsyncExitStack):
-    """Holds the brokers and the operator's client ``bus``."""
+    """Holds the brokers and the operator's client ``bus``. With ``scraped``, the brokers have metrics."""
 
-    def __init__(self, folder, monkeypatch):
+    def __init__(self, folder, monkeypatch, *, scraped=False):
         super().__init__()
+        self.scraped, self.scrapes = scraped, []
+        #: ``watch`` awaits this function before each scrape, so that traffic or trouble goes on.
+        self.meanwhile = None
+        #: Service discovery does not know these brokers.
+        self.undiscovered = set()
         self.folder, self.patch, self.clock = folder, monkeypatch, _BrokerClock()
         self.brokers, self.settings, self.security, self.endpoints = {}, {}, {}, []
         self.push_async_callback(self._stop_all)
@@ -68,6 +80,7 @@ class Scene(AsyncExitStack):
         lasting.chdir(folder)
         # A commit during which the clock skips would count as slow.
         lasting.setattr(CommitTimes, "take", lambda _: None)
+        lasting.setattr(source, "_wall_us", self.clock.wall_us)
 
     async def begin(self, size=1, **settings):
         """Found a cluster with the topic `orders`, and return the client."""
@@ -81,6 +94,7 @@ class Scene(AsyncExitStack):
         self.endpoints = [f"127.0.0.1:{int(it['client'].split(':')[1]) + above}" for it in members.values()]
         self.bus = await self.connect()
         await self.bus.create_topic("orders", partitions=1)
+        self.scrape()
         return self.bus
 
     async def connect(self, **options):
@@ -88,11 +102,27 @@ class Scene(AsyncExitStack):
         bus.clock = self.clock
         return await self.enter_async_context(bus)
 
+    async def work(self, handler, topics="orders", **options):
+        """Start a worker of the group `billing`, and return the function that stops it."""
+        worker = await self.connect()
+        worker.subscriber(topics, group="billing", **options)(handler)
+        running = asyncio.create_task(worker.run(signals=False))
+
+        async def stop():
+            worker.stop()
+            await running
+
+        self.push_async_callback(stop)
+        await eventually(lambda: worker.ready)
+        return stop
+
     async def start(self, node_id, **changes):
         """Start or restart a broker, with some of its settings changed."""
         if node_id in self.brokers:
             await self.stop(node_id)
         first = {"data_dir": self.folder / node_id, "maintenance": {"interval_ms": 100}}
+        if self.scraped:
+            first["telemetry"] = {"enabled": True, "prometheus": f"127.0.0.1:{free_ports(1)[0]}"}
         self.settings[node_id] = settings = self.settings.get(node_id, first) | changes
         self.brokers[node_id] = broker = Broker(make(node_id=node_id, **settings), clock=self.clock)
         await broker.start()
@@ -123,6 +153,41 @@ class Scene(AsyncExitStack):
 
     def skip(self, seconds):
         self.clock.skipped += seconds
+
+    def scrape(self):
+        """Store what Prometheus would read from each broker now, as the next of its scrapes."""
+        if not self.scraped:
+            return
+        found = {}
+        for node_id in self.settings.keys() - self.undiscovered:
+            page = None
+            if node_id in self.brokers:
+                telemetry = self.brokers[node_id]._telemetry
+                telemetry._read._last = None  # The cache follows the real time.
+                page = telemetry.text()
+            found |= prometheus.parse(node_id, page)
+        # The clock of promtool begins at 0.
+        shift = len(self.scrapes) * prometheus.STEP_S - self.clock.wall_us() / 1e6
+        self.scrapes.append({name: it + shift * ("_timestamp_" in name) for name, it in found.items()})
+
+    async def watch(self, minutes):
+        """Let time pass, with a scrape every 15 seconds.
+
+        Several brokers would take a skip for a failure of their leader, so their clock does not skip.
+        """
+        for _ in range(int(minutes * 60 / prometheus.STEP_S)):
+            for _ in range(5 if len(self.settings) == 1 else 0):
+                self.skip(prometheus.STEP_S / 5)
+                # Timers fire, and the heartbeats that they send arrive, before the next skip.
+                await asyncio.sleep(0.002)
+                await self.bus.status()
+            if self.meanwhile is not None:
+                await self.meanwhile()
+            self.scrape()
+
+    async def firing(self, *more_rules):
+        """Return the times at which each alert has fired, in seconds from the first scrape."""
+        return await asyncio.to_thread(prometheus.firing, self.scrapes, self.folder, more_rules)
 
     async def run(self, line, status=0):
         """Run a command line as printed, against this cluster."""

@@ -1,4 +1,4 @@
-"""Every alert has a finding, and whoever follows `doctor` until it is silent has a safe cluster.
+"""Each incident raises its own alert and finding, and whoever follows `doctor` has a safe cluster.
 
 The rows are in the files ``rows_*.py`` of this folder.
 """
@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from holdfast.operations.readings import RULES
+from tests.support.prometheus import alert_rules, needs_promtool
 
 from .scene import ROWS, Scene
 
@@ -20,8 +21,8 @@ for rows in sorted(Path(__file__).parent.glob("rows_*.py")):
 
 
 def test_every_alert_has_a_row():
-    alerts = re.findall(r"- alert: Holdfast(\w+)", (ROOT / "docs/telemetry/alerts.yml").read_text())
-    assert {alert for each in ROWS for alert in each.alerts} == set(alerts)
+    alerts = {rule["alert"].removeprefix("Holdfast") for rule in alert_rules()}
+    assert {alert for each in ROWS for alert in each.alerts} == alerts
 
 
 def test_every_finding_has_a_row():
@@ -29,6 +30,28 @@ def test_every_finding_has_a_row():
     kinds = [*re.findall(r'\b(?:Finding|_warning)\(\s*"(\w+)"', source), *RULES]
     assert len(kinds) == len(set(kinds)), "two findings share a kind, so one row would stand for both"
     assert {each.kind for each in ROWS} == set(kinds)
+
+
+#: The rows of these alerts shrink a limit or fake a reading, or would take a day.
+#: tests/docs/test_telemetry.py evaluates their rules on series that it makes up.
+BEYOND_THE_ROWS = {"FollowerBehind", "PublishSlow", "DelayedNearlyFull", "DeadLettersWait"}
+
+
+@needs_promtool
+@pytest.mark.slow
+@pytest.mark.release(
+    but=["a_relay_that_has_stopped", "a_backup_whose_target_is_full", "a_brokers_certificate"]
+)
+@pytest.mark.not_with_secure("has certificates of its own")
+@pytest.mark.parametrize(
+    "row", [row for row in ROWS if set(row.alerts) - BEYOND_THE_ROWS], ids=lambda row: row.play.__name__
+)
+async def test_an_incident_raises_its_own_alerts(row, tmp_path, monkeypatch):
+    async with Scene(tmp_path, monkeypatch, scraped=True) as scene, aclosing(row.play(scene)) as steps:
+        await anext(steps)
+        await scene.doctor(lambda found: row.kind in found)
+        await scene.watch(row.minutes)
+        assert set(await scene.firing()) == set(row.alerts) - BEYOND_THE_ROWS
 
 
 @pytest.mark.slow

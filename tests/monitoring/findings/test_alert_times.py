@@ -1,0 +1,99 @@
+"""Alerts begin in time, outlast a restart of the brokers, and end with their cure."""
+
+import re
+
+import pytest
+
+from holdfast import GroupDefinition
+from tests.support.prometheus import RULES, STEP_S, needs_promtool
+from tests.support.waiting import eventually
+
+from .rows_readers import group, handle, succeed
+from .scene import Scene
+
+pytestmark = [needs_promtool, pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
+
+
+@pytest.fixture
+async def scene(tmp_path, monkeypatch):
+    async with Scene(tmp_path, monkeypatch, scraped=True) as scene:
+        yield scene
+
+
+def now(scene):
+    return (len(scene.scrapes) - 1) * STEP_S
+
+
+async def test_a_worker_that_dies_at_work_raises_its_alert_within_three_minutes(scene):
+    bus = await scene.begin()
+    await bus.create_group("billing", GroupDefinition(topics=["orders"]))
+    member = (await scene.connect()).join("billing")
+    records = aiter(member)
+    for _ in range(4):
+        await bus.publish("orders", b"1")
+        await (await anext(records)).ack()
+        await scene.watch(0.25)
+    await bus.publish("orders", b"2")
+    await anext(records)
+    await member.link.stop()
+    died = now(scene)
+    await scene.watch(8)
+    restarted = now(scene)
+    await scene.work(succeed)
+    await scene.watch(3)
+    firing = await scene.firing()
+    assert list(firing) == ["GroupWithoutMembers"]
+    assert firing["GroupWithoutMembers"][0] - died <= 180
+    assert 0 <= firing["GroupWithoutMembers"][-1] - restarted <= 30
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+async def test_a_polled_group_is_silent_until_its_cron_job_stops(scene):
+    manual = (RULES.parents[1] / "operate/monitoring.md").read_text()
+    (own := scene.folder / "own.yml").write_text(re.search(r"```yaml\n(.*?)```", manual, re.DOTALL)[1])
+    bus = await group(scene)
+    await scene.watch(60)
+    await handle(bus)
+    stopped = now(scene)
+    await bus.publish("orders", b"1")
+    await scene.watch(125)
+    firing = await scene.firing(own)
+    assert list(firing) == ["GroupWithoutMembers"]
+    assert firing["GroupWithoutMembers"][0] - stopped > 110 * 60
+
+
+async def test_a_dead_relay_is_remembered_after_a_restart_of_the_broker(scene):
+    bus = await scene.begin()
+    await bus.report_outbox("outbox", "", 0)
+    await scene.watch(0.5)
+    await scene.start("n1")
+    await scene.watch(6)
+    cured = now(scene)
+    await bus.report_outbox("outbox", "", 0)
+    await scene.watch(0.5)
+    assert (await scene.firing())["RelayMissing"][-1] == cured
+
+
+async def test_a_stopped_backup_is_remembered_after_a_restart_of_the_broker(scene):
+    bus = await scene.begin()
+    await bus.backup(scene.folder / "backups")
+    scene.skip(26 * 3600 - 120)
+    await scene.watch(0.5)
+    await scene.start("n1")
+    await scene.watch(3)
+    cured = now(scene)
+    await bus.backup(scene.folder / "backups")
+    await scene.watch(0.5)
+    times = (await scene.firing())["BackupStopped"]
+    assert (times[0] > 60, times[-1]) == (True, cured)
+
+
+async def test_a_backup_tells_each_broker_that_runs(scene):
+    await scene.begin(3)
+    await scene.stop(await scene.follower())
+    bus = await scene.connect()
+    await eventually(bus.cluster_health, lambda it: it.leader_id)
+    await bus.backup(scene.folder / "backups")
+    informed = {node for node, name, _, _ in (await bus.activity()).readings if name == "backup_stopped"}
+    assert informed == set(scene.brokers)

@@ -1,0 +1,163 @@
+"""A list of healthy situations, each of which raises no alert and no finding."""
+
+import asyncio
+import sqlite3
+
+import pytest
+
+from holdfast import GroupDefinition, RetryLater
+from holdfast.operations.checkup import check_up
+from holdfast.outbox import Relay, SqliteOutbox
+from tests.support.brokers import until_all_vote
+from tests.support.prometheus import needs_promtool
+from tests.support.waiting import eventually
+
+from .rows_readers import succeed
+from .scene import Scene
+
+
+async def stay_healthy(scene, minutes):
+    """Let time pass, and ask `doctor` every minute."""
+    for _ in range(minutes):
+        await scene.watch(1)
+        assert (await check_up(scene.bus, limit=50, whole=True, timeout=30)).findings == []
+
+
+async def lag(scene):
+    return sum(each.records for each in await scene.bus.lag("billing", linearizable=True))
+
+
+async def a_long_job(scene):
+    bus, done, calls = await scene.begin(), asyncio.Event(), []
+
+    async def report(order: bytes) -> None:
+        calls.append(order)
+        await done.wait()
+
+    await scene.work(report, timeout=900)
+    scene.callback(done.set)
+    await bus.publish("orders", b"1")
+    await stay_healthy(scene, 12)
+    assert (calls, await lag(scene)) == ([b"1"], 1)
+
+
+async def a_planned_retry(scene):
+    bus = await scene.begin()
+
+    async def call_back(order: bytes) -> None:
+        raise RetryLater(600)
+
+    await scene.work(call_back, ordering="key")
+    await bus.publish_many("orders", [b"1", b"2"], ["ada", "ada"])
+    await stay_healthy(scene, 9)
+    assert await lag(scene) == 2
+
+
+async def a_steady_flow_of_planned_retries(scene):
+    bus, seen = await scene.begin(), set()
+
+    async def call_back(order: bytes) -> None:
+        if order not in seen:
+            seen.add(order)
+            raise RetryLater(120)
+
+    await scene.work(call_back, ordering="none")
+    scene.meanwhile = lambda: bus.publish("orders", str(len(scene.scrapes)).encode())
+    await stay_healthy(scene, 12)
+    assert len(seen) > 40
+
+
+async def a_paused_group(scene):
+    bus = await scene.begin()
+    await bus.create_group("billing", GroupDefinition(topics=["orders"]))
+    member = await scene.enter_async_context(bus.join("billing"))
+    member.pause()
+    await eventually(lambda: bus.diagnose_group("billing"), lambda it: it.paused_members)
+    await bus.publish("orders", b"1")
+    await stay_healthy(scene, 9)
+    assert await lag(scene) == 1
+
+
+async def a_rate_limit(scene):
+    bus = await scene.begin()
+    await scene.work(succeed, ordering="key", rate_limit="2/m")
+    await bus.publish_many("orders", [b"1"] * 100, list(map(str, range(100))))
+    await stay_healthy(scene, 9)
+    assert 50 < await lag(scene) < 100
+
+
+async def an_idle_night(scene):
+    bus, outbox = await scene.begin(), SqliteOutbox()
+
+    def connect():
+        return sqlite3.connect(scene.folder / "shop.db", check_same_thread=False)
+
+    outbox.create(database := connect())
+    database.close()
+    relay = asyncio.create_task(Relay(bus, outbox, connect=connect).run())
+    scene.push_async_callback(asyncio.wait, [relay])
+    scene.callback(relay.cancel)
+    await scene.work(succeed)
+    await bus.publish("orders", b"1")
+    await bus.backup(scene.folder / "backups")
+    for _ in range(8):
+        await scene.watch(59)
+        await stay_healthy(scene, 1)
+    assert any("outbox_unread" in name for name in scene.scrapes[-1])
+
+
+async def a_rolling_restart_of_workers(scene):
+    """For 45 seconds of each restart, the group has no worker at all."""
+    bus = await scene.begin()
+    scene.meanwhile = lambda: bus.publish("orders", b"1")
+    stop = await scene.work(succeed)
+    for _ in range(3):
+        await stay_healthy(scene, 1)
+        await stop()
+        await scene.watch(0.75)
+        stop = await scene.work(succeed)
+    await stay_healthy(scene, 2)
+
+
+async def a_rolling_restart_of_brokers(scene):
+    """Each broker leads when it stops, and no scrape finds all of them. `doctor` is asked at the end."""
+    bus = await scene.begin(3)
+    await scene.work(succeed)
+    scene.meanwhile = lambda: bus.publish("orders", b"1")
+    await scene.watch(2)
+    for node_id in sorted(scene.brokers, key=(await bus.status()).leader_id.__ne__):
+        if (await bus.status()).leader_id != node_id:
+            await bus.transfer_leadership(node_id)
+        await scene.stop(node_id)
+        await scene.watch(0.5)
+        scene.undiscovered = {node_id}
+        await scene.watch(0.5)
+        await scene.start(node_id)
+        await until_all_vote(list(scene.brokers.values()))
+        await eventually(bus.cluster_health, lambda it: it.may_fail == 1)
+        scene.undiscovered = set()
+    await stay_healthy(scene, 3)
+
+
+SITUATIONS = [
+    a_long_job,
+    a_planned_retry,
+    a_steady_flow_of_planned_retries,
+    a_paused_group,
+    a_rate_limit,
+    an_idle_night,
+    a_rolling_restart_of_workers,
+    a_rolling_restart_of_brokers,
+]
+
+
+@needs_promtool
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.release(but=["a_long_job", "a_planned_retry", "a_paused_group"])
+@pytest.mark.not_with_secure("has brokers of its own")
+@pytest.mark.parametrize("situation", SITUATIONS, ids=lambda situation: situation.__name__)
+async def test_a_healthy_situation_is_silent(situation, tmp_path, monkeypatch):
+    async with Scene(tmp_path, monkeypatch, scraped=True) as scene:
+        await situation(scene)
+        assert await scene.firing() == {}
