@@ -135,7 +135,7 @@ async def test_a_lost_answer_stores_nothing_twice(error: type[HoldfastError]) ->
     assert (appending.done, appending.doubtful) == (300, 0)
 
 
-async def test_without_any_answer_the_doubtful_ones_are_counted() -> None:
+async def test_unanswered_records_are_counted_as_doubtful() -> None:
     broker = Broker()
     # The limit counts only after a failed try, so the first records are stored however late it is.
     appending = appender(broker, timeout=0.05)
@@ -152,7 +152,7 @@ async def test_without_any_answer_the_doubtful_ones_are_counted() -> None:
         await appending.append(events(5))
 
 
-async def test_an_interrupted_one_waits_for_its_last_answer() -> None:
+async def test_a_cancelled_append_waits_for_its_last_answer() -> None:
     broker = Broker()
     appending = appender(broker)
     task = asyncio.ensure_future(appending.append(events(10)))

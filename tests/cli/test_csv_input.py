@@ -117,12 +117,12 @@ def test_details_above_a_table_are_refused_before_any_is_published() -> None:
         ("id,x\n" + "1,2\n" * 30 + "1,2,3\n", "line 32: 3 fields, but 2 column names; a separator inside"),
     ],
 )
-def test_what_is_doubtful_is_refused_with_its_line(text: str, message: str) -> None:
+def test_ambiguous_csv_is_refused_with_its_line(text: str, message: str) -> None:
     with pytest.raises(InvalidArgumentError, match=f"^input {message}"):
         read(text)
 
 
-def test_what_the_message_advises_helps() -> None:
+def test_the_options_that_the_errors_advise_make_the_file_readable() -> None:
     table = [["id", "customer"], ["1", "Ada"]]
     assert read("Orders 2024\n\nid,customer\n1,Ada\n", title_lines=2) == table
     assert read("sep=;\nOrders, 2024\nid;customer\n1;Ada\n", title_lines=2) == table

@@ -20,7 +20,7 @@ def blocking(source: queue.Queue[Event | Exception | None]) -> Iterator[Event]:
         yield item
 
 
-async def test_everything_arrives_in_order() -> None:
+async def test_all_events_arrive_in_order() -> None:
     events = [Event(str(i).encode()) for i in range(30_000)]
     got: list[Event] = []
     async for portion in Feed(iter(events)):
@@ -39,7 +39,7 @@ async def test_an_event_is_handed_over_before_the_next_is_there() -> None:
         await anext(feed)
 
 
-async def test_errors_come_after_what_was_read_before_them() -> None:
+async def test_an_error_is_raised_after_the_events_before_it() -> None:
     source: queue.Queue[Event | Exception | None] = queue.Queue()
     source.put(Event(b"good"))
     source.put(InvalidArgumentError("line 2: bad"))

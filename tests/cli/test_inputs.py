@@ -102,7 +102,7 @@ def test_csv_names_a_missing_column_before_reading_rows() -> None:
         read(b"tailnum\n", InputFormat.CSV, key="tail_num")
 
 
-def test_progress_is_told_every_byte() -> None:
+def test_progress_counts_every_byte() -> None:
     seen: list[int] = []
     text = b"a\nbc\n"
     list(from_stream(io.BytesIO(text), InputFormat.LINES, Fields(), "input", seen.append))

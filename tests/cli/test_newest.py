@@ -10,7 +10,7 @@ def record(partition: int, offset: int, appended: int) -> Record:
     return Record("t", partition, offset, None, b"", 0, appended)
 
 
-def test_the_newest_of_all_partitions_then_what_follows() -> None:
+def test_the_newest_records_of_all_partitions_come_before_later_ones() -> None:
     written: list[Record] = []
     newest = Newest(3, written.append)
     partitions = [[record(0, n, 10 * n) for n in range(5)], [record(1, n, 10 * n + 5) for n in range(4)]]

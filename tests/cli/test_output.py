@@ -19,7 +19,7 @@ def commands(text: str) -> list[str]:
     return [character for character in text if not character.isprintable() and character != "\n"]
 
 
-def test_whatever_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_all_output_escapes_terminal_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
     say(HOSTILE)
     note(HOSTILE)
     print_json({"name": HOSTILE})

@@ -55,7 +55,7 @@ def test_where_accepts_every_spelling(words, capsys):
         "t[3]@" + "9" * 20,
     ],
 )
-def test_where_refuses_what_names_no_single_record(line, capsys):
+def test_where_refuses_anything_but_the_position_of_one_record(line, capsys):
     assert run(["where", *line.split()]) == USAGE
     assert "place" in capsys.readouterr().err
 

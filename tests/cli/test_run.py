@@ -9,7 +9,7 @@ import pytest
 
 
 @pytest.mark.parametrize("command", ["--help", "--version", "publish --help"])
-def test_a_reader_that_has_seen_enough_is_no_failure(command: str) -> None:
+def test_a_closed_output_pipe_is_no_failure(command: str) -> None:
     done = subprocess.run(
         ["bash", "-c", f"set -o pipefail; {sys.executable} -m holdfast.cli {command} | true"],
         capture_output=True,

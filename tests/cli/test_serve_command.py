@@ -21,7 +21,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[Settings]:
     return found
 
 
-def test_set_sets_what_has_an_option_of_its_own(started: list[Settings]) -> None:
+def test_set_accepts_settings_that_have_their_own_option(started: list[Settings]) -> None:
     values = {
         "data_dir": "/tmp/wanted",
         "listen": "127.0.0.1:1",
@@ -65,7 +65,7 @@ def test_a_port_open_to_others_is_named(caplog: pytest.LogCaptureFixture) -> Non
     ("only", "required", "lacks"),
     [(False, False, "authentication"), (True, False, "authentication"), (False, True, "encryption")],
 )
-def test_what_is_still_open_is_named(
+def test_a_missing_protection_of_a_public_port_is_named(
     only: bool, required: bool, lacks: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     tls = {"cert": "a", "key": "b", "ca": "c"}

@@ -56,7 +56,7 @@ async def test_a_broker_that_is_starting_is_waited_for_when_asked(
         await session._find_listener([address(silent)])
 
 
-def test_who_comes_by_plain_text_to_secure_brokers_is_told_where_to_go() -> None:
+def test_a_plain_text_call_to_secure_brokers_names_the_tls_port() -> None:
     async def work(_: object) -> None:
         raise AssertionError("nobody takes plain text")
 

@@ -34,7 +34,7 @@ WRITTEN = {
 
 
 @pytest.mark.parametrize("how", WRITTEN)
-def test_marks_encodings_and_compression_do_not_matter(how: str) -> None:
+def test_byte_order_marks_encodings_and_compression_give_the_same_lines(how: str) -> None:
     assert read(WRITTEN[how]) == LINES
 
 
@@ -58,7 +58,7 @@ def test_an_encoding_that_was_named() -> None:
         ("Zoë\n".encode(), "ascii", "input line 1: .* --encoding"),
     ],
 )
-def test_what_is_no_text_is_named(data: bytes, encoding: str | None, message: str) -> None:
+def test_input_that_is_not_text_is_refused(data: bytes, encoding: str | None, message: str) -> None:
     with pytest.raises(InvalidArgumentError, match=message):
         read(data, encoding)
 
@@ -79,7 +79,7 @@ def test_a_line_on_a_pipe_is_handed_on_at_once() -> None:
         assert next(lines) == b"two\n"
 
 
-def test_progress_is_told_in_bytes_of_the_file() -> None:
+def test_progress_counts_bytes_of_the_compressed_file() -> None:
     data, seen = gzip.compress(b"x\n" * 100_000), list[int]()
     assert len(list(utf8_lines(io.BytesIO(data), "input", advance=seen.append))) == 100_000
     assert sum(seen) == len(data)

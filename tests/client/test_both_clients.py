@@ -55,7 +55,7 @@ def public_callables():
                     yield f"{name}.{method}", function
 
 
-def test_everything_that_takes_a_client_has_a_trial():
+def test_every_callable_that_takes_a_client_is_tested_here():
     found = {name for name, each in public_callables() if takes_client(each)}
     assert found - MADE_BY_HOLDFAST - FOREIGN == {name for names in TRIALS for name in names}
 
@@ -174,5 +174,5 @@ async def embedded_brokers(bus, _, folder):
 
 
 @pytest.mark.parametrize("names", TRIALS, ids=lambda names: names[0])
-async def test_it_works_with_either_client(names, bus, witness, tmp_path):
+async def test_each_callable_works_with_either_client(names, bus, witness, tmp_path):
     await TRIALS[names](bus, witness, tmp_path)

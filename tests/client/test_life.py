@@ -62,7 +62,7 @@ def test_a_client_whose_event_loop_has_ended_says_so_and_can_be_opened_again() -
     asyncio.run(go_on())
 
 
-async def test_another_thread_or_loop_is_told_and_stores_nothing() -> None:
+async def test_a_call_from_another_thread_or_loop_raises_and_stores_nothing() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
 
@@ -148,7 +148,7 @@ async def test_a_part_that_fails_to_end_does_not_skip_the_others() -> None:
         assert sorted(cluster.values("t")[0]) == [b"0", b"1"]
 
 
-async def test_what_was_sent_before_an_exception_arrives() -> None:
+async def test_records_sent_before_an_exception_are_delivered() -> None:
     async with FakeCluster() as cluster:
 
         async def fail() -> None:
@@ -163,7 +163,7 @@ async def test_what_was_sent_before_an_exception_arrives() -> None:
         assert cluster.values("t") == [[b"0"]]
 
 
-async def test_two_who_close_at_once_both_wait_for_the_end() -> None:
+async def test_concurrent_close_calls_both_wait_for_the_shutdown() -> None:
     async with FakeCluster() as cluster:
         bus = await holdfast.connect(cluster.endpoints).start()
         bus.send("no", b"0")

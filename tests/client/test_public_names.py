@@ -117,7 +117,7 @@ PUBLIC = [
 ]
 
 
-def test_the_names() -> None:
+def test_the_package_exports_exactly_the_public_names() -> None:
     assert sorted(holdfast.__all__) == sorted(PUBLIC)
     for name in PUBLIC:
         assert getattr(holdfast, name) is not None
@@ -126,7 +126,7 @@ def test_the_names() -> None:
     assert callable(holdfast.testing.embedded)
 
 
-def test_what_a_client_can_do() -> None:
+def test_the_client_has_exactly_the_public_methods() -> None:
     methods = {name for name in dir(holdfast.Client) if not name.startswith("_")}
     assert methods == {
         "add_broker",

@@ -75,7 +75,7 @@ def test_a_date_in_the_future_discards_nothing_of_the_past(bus: Bus) -> None:
 
 
 @pytest.mark.parametrize(("answer", "discarded"), [(True, [7]), (False, [])])
-def test_whoever_discards_is_told_how_many(
+def test_discard_names_the_count_when_it_asks_for_confirmation(
     answer: bool, discarded: list[int], bus: Bus, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -86,7 +86,7 @@ def test_whoever_discards_is_told_how_many(
     assert [limit for _, limit in bus.discarded] == discarded
 
 
-def test_without_a_terminal_it_needs_to_be_said(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
+def test_discard_needs_yes_without_a_terminal(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["dead-letter", "discard", "t", "--group", "billing"]) == USAGE
     assert "there is no terminal for a confirmation; add --yes" in capsys.readouterr().err
     assert bus.discarded == []

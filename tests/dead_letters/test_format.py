@@ -157,7 +157,7 @@ def test_a_redriven_record_says_where_it_was_first_and_for_whom_it_is() -> None:
     assert dead_letters.redrives_of(elsewhere.headers) == 2
 
 
-def test_partitions() -> None:
+def test_a_dead_letters_partition_follows_its_key_or_its_source_partition() -> None:
     assert dead_letters.partition_of(Plain(b"k", b"", 0), 5, 4) == partition_for(b"k", 4)
     assert dead_letters.partition_of(Plain(b"", b"", 0), 5, 4) == 1
 

@@ -181,7 +181,7 @@ async def node() -> Any:
 
 
 @pytest.mark.quick
-async def test_what_is_listed(node: Node) -> None:
+async def test_a_listed_dead_letter_has_its_origin_and_record(node: Node) -> None:
     await node.die((1, letter(b"v", b"k", (("h", b"x"), ("traceparent", b"00-1")), partition=1, offset=42)))
     (found,) = await node.list()
     assert (found.topic, found.partition, found.offset) == ("dead", 1, 0)
@@ -367,7 +367,7 @@ async def test_a_topic_that_is_gone_keeps_its_letters(node: Node) -> None:
     assert await node.listed() == []
 
 
-async def test_a_topic_that_goes_in_the_middle_keeps_its_letters(node: Node) -> None:
+async def test_a_topic_that_is_deleted_during_a_redrive_keeps_its_letters(node: Node) -> None:
     """Between the look at it and the entry: the step is halved until what is at fault stands alone."""
     await node.create("other")
     await node.die(*[(0, letter(b"%d" % n, topic="other" if n == 2 else "orders")) for n in range(5)])
@@ -388,7 +388,7 @@ async def test_a_topic_that_goes_in_the_middle_keeps_its_letters(node: Node) -> 
     assert await node.listed() == [b"2"]
 
 
-async def test_the_loop_guard(node: Node) -> None:
+async def test_the_loop_guard_refuses_repeated_redrives_unless_forced(node: Node) -> None:
     generation = await node.define()
     again, often = ((names.REDRIVE_COUNT, b"1"),), ((names.REDRIVE_COUNT, b"3"),)
     await node.die(
@@ -406,14 +406,14 @@ async def test_the_loop_guard(node: Node) -> None:
     assert counts == [b"2", b"4"]
 
 
-async def test_a_group_that_reads_the_dead_letter_topic_cannot_send_it_round(node: Node) -> None:
+async def test_a_redrive_into_the_dead_letter_topic_itself_is_refused(node: Node) -> None:
     await node.die((0, letter(b"v", topic="dead")))
     done = (await node.redrive(force=True))[-1]
     assert (done.refused, done.last_error.reason) == (1, "REDRIVE_LOOP")
     assert len(node.values("dead")) == 1
 
 
-async def test_what_another_redrive_has_done_is_not_done_twice(node: Node) -> None:
+async def test_letters_that_another_redrive_took_are_skipped(node: Node) -> None:
     await node.die(*[(0, letter(b"%d" % n)) for n in range(6)])
     engine = node.engine
     propose = engine.propose
@@ -482,7 +482,7 @@ async def test_a_redrive_does_not_bring_an_erased_record_back(node: Node, moment
     assert (done.matched, done.redriven, done.refused) == (2, 1, 0)
 
 
-async def test_what_was_discarded_meanwhile_is_not_said_to_be_redriven(node: Node) -> None:
+async def test_a_letter_that_is_discarded_meanwhile_does_not_count_as_redriven(node: Node) -> None:
     await node.die((0, letter(b"v")))
     engine = node.engine
     propose = engine.propose
@@ -575,7 +575,7 @@ async def test_discarded_letters_are_off_the_list_and_in_the_topic(node: Node) -
     assert sum(event.records for event in node.events if event.how == "discarded") == 6
 
 
-async def test_trimmed_letters_do_not_hold_the_list(node: Node) -> None:
+async def test_trimmed_letters_leave_the_list(node: Node) -> None:
     await node.die(*[(0, letter(b"%d" % n)) for n in range(5)])
     trim = log_pb2.TrimOp(topic_id=node.row("dead").id, partition=0, before_offset=2)
     await node.do(trim=trim)

@@ -25,12 +25,12 @@ def _plan(seed: int) -> Plan:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_a_group_is_promised_holds(seed: int) -> None:
+def test_a_group_keeps_its_guarantees_while_an_operator_changes_it(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
 @pytest.mark.slow
-def test_everything_is_done_to_the_group() -> None:
+def test_the_seeds_cover_every_operator_action() -> None:
     """A run in which the operator looks on would pass as well."""
     done: Counter[str] = Counter()
     together: Counter[tuple[int, str, int]] = Counter()
@@ -50,12 +50,12 @@ def test_everything_is_done_to_the_group() -> None:
 
 
 @pytest.mark.slow
-def test_a_run_with_an_operator_is_the_same_again() -> None:
+def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(_plan(3)).trace == run(_plan(3)).trace
 
 
 @pytest.mark.slow
-def test_a_node_that_counts_otherwise_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checker_finds_a_node_that_reports_a_wrong_lag(monkeypatch: pytest.MonkeyPatch) -> None:
     stock = LagReader._flow
     calls = 0
 
@@ -70,7 +70,7 @@ def test_a_node_that_counts_otherwise_is_found(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.slow
-def test_a_copy_that_is_skipped_without_its_original_is_found():
+def test_the_checker_finds_a_copy_that_is_skipped_without_its_original():
     """The bug is planted here, because few drawn seeds seek to between an original and its copy."""
 
     def any_copy(*_):

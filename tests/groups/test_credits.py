@@ -31,7 +31,7 @@ async def fill(bus: Client, count: int) -> None:
     await bus.flush()
 
 
-def test_at_most_once_needs_no_credits_for_what_is_settled(stage: Stage) -> None:
+def test_at_most_once_returns_credits_for_delivered_records(stage: Stage) -> None:
     async def work(process: ClientProcess) -> list[bytes]:
         async with process.client(OPTIONS) as bus:
             await fill(bus, 5)

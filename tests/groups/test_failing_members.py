@@ -24,7 +24,7 @@ SEEDS = (1, 2, 7, 32, 41, 57, 246, 263, 291)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_members_are_promised_holds(seed: int) -> None:
+def test_members_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(replace(make_plan(seed, changes=False), guests=("workers",))).violations == ()
 
 
@@ -69,13 +69,13 @@ def test_a_group_is_judged_although_its_members_die_at_their_start(guest, monkey
 
 
 @pytest.mark.slow
-def test_a_run_with_workers_is_the_same_again() -> None:
+def test_the_same_seed_gives_the_same_trace() -> None:
     plan = replace(make_plan(7, changes=False), guests=("workers",))
     assert run(plan).trace == run(plan).trace
 
 
 @pytest.mark.slow
-def test_claims_that_are_not_looked_at_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without them a new leader gives a second member what a first one still works on."""
 
     def hold(self: Flow, *_: object) -> list[Range]:
@@ -91,7 +91,7 @@ def test_claims_that_are_not_looked_at_are_found(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.slow
-def test_failures_that_are_forgotten_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checker_finds_attempts_that_are_not_stored(monkeypatch: pytest.MonkeyPatch) -> None:
     """A record that waits is remembered by every replica, with its attempts."""
     stock = retries.write
 

@@ -39,7 +39,7 @@ def host() -> GroupHost:
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
-def test_the_first_time_asked_for_is_the_time(run: Callable[[Coroutine[Any, Any, None]], None]) -> None:
+def test_the_earliest_requested_tick_fires_once(run: Callable[[Coroutine[Any, Any, None]], None]) -> None:
     async def alarms() -> None:
         groups = host()
         loop, rung = asyncio.get_running_loop(), asyncio.Event()

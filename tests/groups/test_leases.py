@@ -100,7 +100,7 @@ def test_a_thawed_member_begins_nothing_that_another_has_handled(scene, style):
 
 @pytest.mark.parametrize("style", ["handler", "iterate", "take"])
 @pytest.mark.parametrize(("ack_timeout", "pause"), [(5, 7), (60, 16)])
-def test_a_thawed_member_that_is_alone_goes_on_in_order(scene, style, ack_timeout, pause):
+def test_a_lone_member_continues_in_order_after_a_freeze(scene, style, ack_timeout, pause):
     loop, begun = scene.member(style, "a", ack_timeout)
     assert scene.sim.run_until(lambda: begun == [0, 1], 10)
     loop.stop_running()

@@ -27,12 +27,12 @@ SEEDS = (4, 16, 25, 27, 43)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_callers_are_promised_holds(seed: int) -> None:
+def test_receive_callers_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(replace(make_plan(seed), guests=("callers",))).violations == ()
 
 
 @pytest.mark.slow
-def test_callers_repeat_calls_fail_and_are_late() -> None:
+def test_the_seeds_cover_repeated_calls_every_outcome_and_refusals() -> None:
     """A run that asks nothing of the calls would pass as well."""
     events: list[Any] = []
     for seed in SEEDS:
@@ -88,7 +88,7 @@ def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: CallerS
     scene.play(work())
 
 
-def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: CallerStage) -> None:
+def test_a_receive_call_does_not_spin_while_another_holds_part_of_a_batch(scene: CallerStage) -> None:
     """A simulated loop that runs in circles is an error."""
 
     async def work() -> None:
@@ -124,7 +124,7 @@ def test_a_repeated_answer_comes_with_new_leases(scene: CallerStage) -> None:
     scene.play(work())
 
 
-def test_a_repeated_answer_leaves_out_what_is_settled(scene: CallerStage) -> None:
+def test_a_repeated_answer_leaves_out_settled_records(scene: CallerStage) -> None:
     async def work() -> None:
         await scene.publish("a", "b")
         given = await scene.receive("one")
@@ -159,7 +159,7 @@ def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: Caller
 @pytest.mark.parametrize(
     ("calm", "stopping", "calls"), [(False, False, 6), (True, False, 20), (True, True, 6)]
 )
-def test_only_in_the_calm_a_caller_repeats_a_settle_until_it_is_answered(
+def test_a_caller_retries_a_settle_without_limit_only_after_the_faults_end(
     scene: CallerStage, monkeypatch: pytest.MonkeyPatch, calm: bool, stopping: bool, calls: int
 ) -> None:
     """Let 19 calls fail, as they do at the addresses of removed brokers."""

@@ -37,6 +37,6 @@ def test_a_dry_run_counts_repeated_and_skipped_records(to, effect, capsys):
 
 
 @pytest.mark.parametrize("choice", ["-t other", "-t t --partition 0 --partition 1"])
-def test_a_dry_run_refuses_what_the_group_does_not_read(choice, capsys):
+def test_a_dry_run_refuses_a_topic_or_partition_that_the_group_does_not_read(choice, capsys):
     assert run(f"group seek g --dry-run --to earliest {choice}".split()) == 1
     assert "does not read" in capsys.readouterr().err

@@ -118,7 +118,7 @@ async def test_puts_that_are_refused(request_: dict[str, Any], reason: str, fiel
         assert await get(served) == before
 
 
-async def test_topics_without_limits_of_their_own_go_together() -> None:
+async def test_a_dead_letter_topic_is_accepted_when_neither_topic_has_a_size_limit() -> None:
     async with Served(make_engine()) as served:
         await topic(served)
         await topic(served, "dead")
@@ -126,7 +126,7 @@ async def test_topics_without_limits_of_their_own_go_together() -> None:
         assert made.definition.dead_letter_topic == "dead"
 
 
-async def test_a_topic_that_is_gone_may_stay_in_a_definition_and_not_come_in() -> None:
+async def test_a_deleted_topic_may_stay_in_a_definition_but_cannot_be_added() -> None:
     async with Served(make_engine()) as served:
         await topic(served)
         await topic(served, "u")
@@ -284,7 +284,7 @@ async def parked(served: Served) -> list[tuple[int, int]]:
     return [(retry.place.partition, retry.place.offset) for retry in page.retries]
 
 
-async def test_parked_records_are_restored_and_the_coordinator_is_told() -> None:
+async def test_restoring_parked_records_notifies_the_coordinator() -> None:
     async with Served(make_engine()) as served:
         await topic(served)
         await publish(served, list(range(20)))
@@ -316,7 +316,7 @@ async def test_parked_records_are_restored_and_the_coordinator_is_told() -> None
         assert len(told) == 3
 
 
-async def test_all_parked_records_are_more_than_one_step() -> None:
+async def test_a_restore_of_all_parked_records_spans_several_steps() -> None:
     async with Served(make_engine()) as served:
         await topic(served)
         await publish(served, list(range(4_000)))

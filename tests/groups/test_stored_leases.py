@@ -275,7 +275,7 @@ def test_an_extension_that_crosses_its_own_ack_is_no_error(scene):
 # -- definitions ---------------------------------------------------------------------------
 
 
-def test_a_caller_is_told_once_of_an_overruled_option_and_refused_if_it_cannot_work(scene, caplog):
+def test_an_overruled_option_warns_once_and_an_incompatible_one_is_refused(scene, caplog):
     scene.begin("a0")
     scene.do(lambda bus: bus.create_topic("u"))
     for _ in range(2):

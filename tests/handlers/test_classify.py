@@ -53,7 +53,7 @@ class Unshowable(Exception):
         ),
     ],
 )
-def test_the_rules(error: BaseException, verdict: Verdict) -> None:
+def test_each_exception_gets_its_default_verdict(error: BaseException, verdict: Verdict) -> None:
     assert classify(error) == verdict
 
 
@@ -68,7 +68,7 @@ def test_fatal_exceptions_are_not_tried_again() -> None:
     assert classify(ExceptionGroup("g", [KeyError(), IndexError()]), fatal).outcome is Outcome.REJECT
 
 
-def test_ones_own_rule_comes_before_all_but_what_was_said() -> None:
+def test_a_custom_classifier_overrides_the_defaults_but_not_an_explicit_rejection() -> None:
     def own(error: BaseException) -> Outcome | Verdict | None:
         if isinstance(error, ValueError):
             return Outcome.REJECT
@@ -82,7 +82,7 @@ def test_ones_own_rule_comes_before_all_but_what_was_said() -> None:
     assert classify(RejectRecord("said"), own=lambda _: Outcome.RETRY) == Verdict(Outcome.REJECT, "said")
 
 
-def test_ones_own_rule_that_fails_loses_nothing() -> None:
+def test_a_failing_custom_classifier_causes_a_retry() -> None:
     def broken(error: BaseException) -> Outcome | None:
         raise LookupError("rule")
 
@@ -98,7 +98,7 @@ def test_ones_own_rule_that_fails_loses_nothing() -> None:
 
 @pytest.mark.parametrize("delay", [-1, float("nan"), float("inf"), 8 * 86_400, "5", True])
 @pytest.mark.parametrize("kind", [ParkRecord, RetryLater])
-def test_delays_that_are_none(kind: Any, delay: Any) -> None:
+def test_an_invalid_delay_is_refused(kind: Any, delay: Any) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         kind(delay)
     assert caught.value.metadata["field"] == "delay"

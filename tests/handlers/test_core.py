@@ -45,7 +45,7 @@ TABLE: list[tuple[BaseException | None, Verdict]] = [
 
 
 @pytest.mark.parametrize(("error", "verdict"), TABLE)
-def test_how_a_call_ends(error: BaseException | None, verdict: Verdict) -> None:
+def test_the_exception_of_a_call_decides_its_verdict(error: BaseException | None, verdict: Verdict) -> None:
     runner = core(fatal=(LookupError,))
     (job,) = begun(runner.deliver([record(7)], 0.0))
     assert told(runner.ended(job, error, 1.0)) == [(7, verdict)]
@@ -61,7 +61,7 @@ def test_how_a_call_ends(error: BaseException | None, verdict: Verdict) -> None:
         (RuntimeError("connection closed"), Verdict(Outcome.RELEASE)),
     ],
 )
-def test_how_a_call_ends_that_shutdown_cancelled(error: BaseException | None, verdict: Verdict) -> None:
+def test_the_verdict_of_a_call_that_shutdown_cancelled(error: BaseException | None, verdict: Verdict) -> None:
     runner = core()
     (job,) = begun(runner.deliver([record(7)], 0.0))
     runner.stop(1.0, 5.0)
@@ -82,7 +82,7 @@ def test_how_a_call_ends_that_shutdown_cancelled(error: BaseException | None, ve
         (RuntimeError("connection closed"), Verdict(Outcome.RETRY, "timeout: not done within 2 s")),
     ],
 )
-def test_how_a_call_ends_that_took_too_long(error: BaseException | None, verdict: Verdict) -> None:
+def test_the_verdict_of_a_call_that_timed_out(error: BaseException | None, verdict: Verdict) -> None:
     runner = core(timeout=2.0)
     (job,) = begun(runner.deliver([record(7)], 10.0))
     assert runner.watched
@@ -91,14 +91,14 @@ def test_how_a_call_ends_that_took_too_long(error: BaseException | None, verdict
     assert told(runner.ended(job, error, 12.1)) == [(7, verdict)]
 
 
-def test_a_call_cancelled_by_others_while_it_stops_is_released() -> None:
+def test_a_call_that_is_cancelled_from_outside_during_shutdown_is_released() -> None:
     runner = core()
     (job,) = begun(runner.deliver([record(7)], 0.0))
     runner.stop(1.0, 30.0)
     assert outcomes(runner.ended(job, asyncio.CancelledError(), 2.0)) == [(7, "release")]
 
 
-def test_a_rejected_record_without_a_dead_letter_topic_is_parked_and_said_once_a_partition() -> None:
+def test_a_rejection_without_a_dead_letter_topic_parks_and_warns_once_per_partition() -> None:
     runner = core(dead_letter=None)
     warnings = 0
     for offset, partition in ((1, 0), (2, 0), (3, 1)):
@@ -112,7 +112,7 @@ def test_a_rejected_record_without_a_dead_letter_topic_is_parked_and_said_once_a
 # -- queues and slots -----------------------------------------------------------------------
 
 
-def test_no_more_than_concurrency_at_once() -> None:
+def test_running_calls_do_not_exceed_the_concurrency() -> None:
     runner = core(concurrency=2)
     first, second = begun(runner.deliver([record(n) for n in range(4)], 0.0))
     assert (len(runner.calls), runner.waiting) == (2, 2)
@@ -121,7 +121,7 @@ def test_no_more_than_concurrency_at_once() -> None:
     assert [j.record.offset for j in begun(runner.ended(second, None, 0.0))] == [3]
 
 
-def test_a_partition_in_order_one_at_a_time() -> None:
+def test_partition_ordering_runs_one_call_per_partition() -> None:
     runner = core(ordering="partition", concurrency=8)
     jobs = begun(runner.deliver([record(n, partition=n % 2) for n in range(6)], 0.0))
     assert [job.record.offset for job in jobs] == [0, 1]
@@ -129,7 +129,7 @@ def test_a_partition_in_order_one_at_a_time() -> None:
     assert [j.record.offset for j in begun(runner.ended(jobs[0], None, 0.0))] == [2]
 
 
-def test_a_key_in_order_one_at_a_time() -> None:
+def test_key_ordering_runs_one_call_per_key() -> None:
     runner = core(ordering="key", concurrency=8)
     keys = [b"a", b"b", b"a", None, None]
     jobs = begun(runner.deliver([record(n, key=key) for n, key in enumerate(keys)], 0.0))
@@ -138,7 +138,7 @@ def test_a_key_in_order_one_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("error", [ValueError(), RejectRecord(), ParkRecord(), RecordTaken()])
-def test_what_waits_behind_a_record_that_was_not_handled_is_handed_back(error: Exception) -> None:
+def test_records_queued_behind_a_failed_record_are_released(error: Exception) -> None:
     runner = core(ordering="partition", concurrency=8)
     jobs = begun(runner.deliver([record(0), record(1), record(2), record(9, partition=1)], 0.0))
     out = runner.ended(jobs[0], error, 0.0)
@@ -149,7 +149,7 @@ def test_what_waits_behind_a_record_that_was_not_handled_is_handed_back(error: E
     assert [j.record.offset for j in begun(runner.deliver([record(0)], 0.0))] == [0], "the queue is free"
 
 
-def test_room_is_what_may_still_come() -> None:
+def test_room_is_the_prefetch_minus_the_records_held() -> None:
     runner = core(ordering="partition", concurrency=2, prefetch=5)
     assert runner.room == 5
     (job,) = begun(runner.deliver([record(n) for n in range(5)], 0.0))
@@ -167,7 +167,7 @@ def test_a_record_redriven_for_another_group_is_acknowledged_without_a_call() ->
     assert [job.record.offset for job in begun(out)] == [2]
 
 
-def test_in_an_exactly_once_group_it_takes_its_transaction() -> None:
+def test_an_exactly_once_group_skips_a_redrive_for_another_group_in_a_transaction() -> None:
     runner = core(semantics="exactly_once")
     (job,) = begun(runner.deliver([record(1, headers=((REDRIVE_GROUP, b"ledger"),))], 0.0))
     assert job.batch[0].skip
@@ -190,7 +190,7 @@ def test_a_thread_past_its_time_is_given_up_and_keeps_its_slot() -> None:
     assert len(runner.calls) == 2
 
 
-def test_what_a_given_up_thread_says_late_is_dropped() -> None:
+def test_the_late_result_of_an_abandoned_thread_is_ignored() -> None:
     runner = core(threaded=True, timeout=2.0)
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.tick(2.0)
@@ -222,7 +222,7 @@ def test_a_task_that_ignores_its_cancellation_is_given_up_later() -> None:
 # -- leases and hand-overs ---------------------------------------------------------------------
 
 
-def test_of_a_lost_record_nothing_is_told() -> None:
+def test_a_lost_record_is_not_settled() -> None:
     runner = core(ordering="partition", concurrency=1)
     (job,) = begun(runner.deliver([record(0), record(1), record(2)], 0.0))
     for offset in (0, 1, 5):
@@ -244,7 +244,7 @@ def test_a_lost_record_that_comes_again_waits_for_the_call_that_still_runs() -> 
 
 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
-def test_a_revoked_partition_gives_back_what_waits(ordering: str) -> None:
+def test_a_revoked_partition_releases_its_queued_records(ordering: str) -> None:
     runner = core(ordering=ordering, concurrency=1)
     records = [record(0), record(1), record(2, partition=1), record(3)]
     (job,) = begun(runner.deliver(records, 0.0))
@@ -257,7 +257,7 @@ def test_a_revoked_partition_gives_back_what_waits(ordering: str) -> None:
 # -- shutdown -----------------------------------------------------------------------------------
 
 
-def test_shutdown_releases_what_waits_lets_run_what_runs_and_leaves() -> None:
+def test_shutdown_releases_queued_records_finishes_running_calls_and_leaves() -> None:
     runner = core(concurrency=1)
     (job,) = begun(runner.deliver([record(0), record(1)], 0.0))
     out = runner.stop(1.0, 30.0)
@@ -273,11 +273,11 @@ def test_shutdown_releases_what_waits_lets_run_what_runs_and_leaves() -> None:
     assert [d for d in runner.stop(4.0, 1.0) if isinstance(d, Leave)] == [], "left once"
 
 
-def test_with_nothing_at_work_it_leaves_at_once() -> None:
+def test_an_idle_runner_leaves_at_once_on_stop() -> None:
     assert core().stop(0.0, 30.0) == [Pause(), Leave()]
 
 
-def test_a_second_stop_shortens_the_grace() -> None:
+def test_a_second_stop_shortens_the_grace_period() -> None:
     runner = core()
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.stop(0.0, 30.0)
@@ -285,7 +285,7 @@ def test_a_second_stop_shortens_the_grace() -> None:
     assert runner.stop(2.0, 0.0) == [Cancel(job)]
 
 
-def test_threads_past_the_grace_are_given_back() -> None:
+def test_records_of_threads_that_outlast_the_grace_period_are_released() -> None:
     runner = core(threaded=True)
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.stop(0.0, 3.0)
@@ -295,7 +295,7 @@ def test_threads_past_the_grace_are_given_back() -> None:
     assert told(runner.ended(job, None, 4.0)) == []
 
 
-def test_leaving_at_once_waits_for_nobody() -> None:
+def test_abort_releases_running_records_and_leaves_without_waiting() -> None:
     runner = core()
     (job,) = begun(runner.deliver([record(0)], 0.0))
     out = runner.abort(1.0)
@@ -317,7 +317,7 @@ def test_at_most_once_loses_nothing_that_it_need_not() -> None:
     assert runner.ended(last, None, 3.0)[-1] == Leave()
 
 
-def test_at_most_once_past_the_grace_says_what_is_lost() -> None:
+def test_at_most_once_warns_of_records_that_are_lost_after_the_grace_period() -> None:
     runner = core(semantics="at_most_once", dead_letter=None, concurrency=1)
     begun(runner.deliver([record(0), record(1)], 0.0))
     out = runner.stop(1.0, 0.0)
@@ -389,7 +389,7 @@ def test_a_trial_that_fails_doubles_the_rest() -> None:
 
 
 @pytest.mark.parametrize("error", [RejectRecord("poison"), ParkRecord()])
-def test_a_trial_that_tells_nothing_is_followed_by_another(error: Exception) -> None:
+def test_an_inconclusive_breaker_trial_is_followed_by_another(error: Exception) -> None:
     runner = broken()
     runner.tick(15.0)
     (trial,) = begun(runner.deliver([record(5)], 16.0))
@@ -398,7 +398,7 @@ def test_a_trial_that_tells_nothing_is_followed_by_another(error: Exception) -> 
     assert begun(runner.deliver([record(6)], 16.0))
 
 
-def test_a_trial_that_is_lost_is_followed_by_another() -> None:
+def test_a_breaker_trial_whose_record_is_lost_is_followed_by_another() -> None:
     runner = broken()
     runner.tick(15.0)
     (trial,) = begun(runner.deliver([record(5)], 16.0))
@@ -407,7 +407,7 @@ def test_a_trial_that_is_lost_is_followed_by_another() -> None:
 
 
 @pytest.mark.parametrize("gone", ["lost", "revoked"])
-def test_a_trial_that_goes_before_it_begins_is_followed_by_another(gone: str) -> None:
+def test_a_breaker_trial_that_is_withdrawn_before_it_begins_is_followed_by_another(gone: str) -> None:
     runner = core(breaker=Breaker(failures=1, rest=0.5), concurrency=2, timeout=1.0, threaded=True)
     runner.deliver([record(0)], 0.0)
     runner.deliver([record(1)], 0.9)
@@ -418,7 +418,7 @@ def test_a_trial_that_goes_before_it_begins_is_followed_by_another(gone: str) ->
     assert out[-1] == Resume(1)
 
 
-def test_old_calls_say_nothing_about_the_trial() -> None:
+def test_calls_from_before_the_breaker_opened_do_not_decide_its_trial() -> None:
     runner = broken()
     (old,) = (job for job in runner.calls)
     runner.tick(15.0)
@@ -427,7 +427,7 @@ def test_old_calls_say_nothing_about_the_trial() -> None:
     assert [d for d in runner.ended(trial, None, 16.0) if isinstance(d, Resume)] == [Resume(None)]
 
 
-def test_rejects_do_not_open_it_and_timeouts_do() -> None:
+def test_timeouts_open_the_breaker_and_rejections_do_not() -> None:
     runner = core(breaker=Breaker(failures=2), concurrency=1, timeout=1.0)
     for offset in range(5):
         (job,) = begun(runner.deliver([record(offset)], 0.0))
@@ -440,7 +440,7 @@ def test_rejects_do_not_open_it_and_timeouts_do() -> None:
     assert pauses == 1
 
 
-def test_while_it_stops_a_breaker_resumes_nothing() -> None:
+def test_a_breaker_does_not_resume_delivery_during_shutdown() -> None:
     runner = broken()
     runner.stop(1.0, 30.0)
     assert [d for d in runner.tick(15.0) if isinstance(d, Resume)] == []
@@ -453,7 +453,7 @@ async def _hook(partitions: list[tuple[str, int]]) -> None:
     """It is the loop that calls it."""
 
 
-def test_at_most_once_what_waits_of_a_partition_that_is_gone_is_not_begun() -> None:
+def test_at_most_once_drops_the_queued_records_of_a_lost_partition() -> None:
     """It is settled, and lost: what a handler keeps for the partition is put away, or was never there."""
     runner = core(
         semantics="at_most_once", ordering="partition", dead_letter=None, on_assigned=_hook, on_revoked=_hook
@@ -471,7 +471,7 @@ def test_at_most_once_what_waits_of_a_partition_that_is_gone_is_not_begun() -> N
     assert [type(d) for d in out if not isinstance(d, Warn)] == [Settle]
 
 
-def test_at_most_once_what_waits_behind_a_call_is_lost_with_its_partition() -> None:
+def test_at_most_once_drops_records_queued_behind_a_call_when_the_partition_is_reassigned() -> None:
     runner = core(semantics="at_most_once", ordering="partition", dead_letter=None, on_revoked=_hook)
     place = ("orders", 0)
     runner.assigned({place: 3})

@@ -37,7 +37,7 @@ def offsets(job: Call) -> list[int]:
 # -- what is called together --------------------------------------------------------------
 
 
-def test_what_is_here_is_a_batch() -> None:
+def test_without_max_wait_the_available_records_form_a_batch_at_once() -> None:
     runner = core()
     out = runner.deliver(records(3), 0.0)
     assert batches(out) == [[0, 1, 2]]
@@ -50,7 +50,7 @@ def test_what_is_here_is_a_batch() -> None:
     assert runner.waiting == 2
 
 
-def test_a_batch_waits_for_company_but_not_longer() -> None:
+def test_a_partial_batch_waits_no_longer_than_max_wait() -> None:
     runner = core(max_wait=5.0)
     assert batches(runner.deliver(records(1), 10.0)) == []
     assert runner.batch_due == 15.0
@@ -67,7 +67,7 @@ def test_a_full_batch_waits_for_nothing() -> None:
     assert runner.batch_due is None, "no slot is free"
 
 
-def test_nor_one_behind_which_nothing_can_come() -> None:
+def test_a_partial_batch_starts_at_once_when_the_prefetch_is_full() -> None:
     runner = core(max_wait=5.0, prefetch=4, ordering="partition")
     few = [record(0), record(0, partition=1), record(1)]
     assert batches(runner.deliver(few, 0.0)) == []
@@ -75,7 +75,7 @@ def test_nor_one_behind_which_nothing_can_come() -> None:
     assert batches(runner.deliver([record(2)], 0.0)) == [[0, 1, 2]]
 
 
-def test_in_order_a_batch_is_of_one_partition() -> None:
+def test_with_partition_ordering_a_batch_holds_one_partition() -> None:
     runner = core(ordering="partition", concurrency=3)
     mixed = [record(n, partition=n % 2) for n in range(12)]
     out = runner.deliver(mixed, 0.0)
@@ -103,7 +103,7 @@ def test_by_key_a_batch_has_one_record_of_a_key() -> None:
     assert batches(runner.ended(job, None, 0.0)) == [[2]]
 
 
-def test_a_record_that_failed_before_is_handed_over_alone() -> None:
+def test_a_retried_record_gets_a_batch_of_its_own() -> None:
     runner = core(ordering="partition", max_wait=5.0)
     again = record(0)._replace(attempt=2)
     out = runner.deliver([again, *records(4, first=1)], 0.0)
@@ -165,7 +165,7 @@ def test_a_batch_that_fails_is_taken_apart_until_the_record_at_fault_is_alone(er
     assert (len(runner.calls), runner.waiting) == (0, 0)
 
 
-def test_in_order_what_is_behind_the_record_at_fault_is_handed_back() -> None:
+def test_with_partition_ordering_records_behind_the_failing_one_are_released() -> None:
     runner = core(batch=5, ordering="partition")
     crash = Crash(runner, 2)
     crash.run(runner.deliver(records(7), 0.0))
@@ -175,7 +175,7 @@ def test_in_order_what_is_behind_the_record_at_fault_is_handed_back() -> None:
     assert (len(runner.calls), runner.waiting) == (0, 0)
 
 
-def test_what_comes_meanwhile_waits_behind_the_halves() -> None:
+def test_new_records_wait_behind_the_halves_of_a_split_batch() -> None:
     runner = core(batch=4, ordering="partition")
     (job,) = begun(runner.deliver(records(4), 0.0))
     runner.deliver(records(4, first=4), 0.0)
@@ -187,7 +187,7 @@ def test_what_comes_meanwhile_waits_behind_the_halves() -> None:
     assert batches(out) == [[4, 5, 6, 7]]
 
 
-def test_halves_do_not_wait_for_company() -> None:
+def test_the_halves_of_a_split_batch_do_not_wait_to_fill() -> None:
     runner = core(batch=4, max_wait=5.0)
     (job,) = begun(runner.deliver(records(4), 0.0))
     out = runner.ended(job, ValueError(), 0.0)
@@ -195,20 +195,20 @@ def test_halves_do_not_wait_for_company() -> None:
     assert batches(runner.ended(begun(out)[0], None, 0.0)) == [[2, 3]]
 
 
-def test_all_of_a_batch_fail_when_none_of_them_is_to_blame() -> None:
+def test_a_broker_outage_retries_the_whole_batch_without_splitting_it() -> None:
     runner = core(batch=3)
     (job,) = begun(runner.deliver(records(3), 0.0))
     out = runner.ended(job, UnavailableError("no broker"), 0.0)
     assert told(out) == [(n, Verdict(Outcome.RETRY, "UnavailableError: no broker")) for n in range(3)]
 
 
-def test_all_of_a_batch_are_given_back_when_one_is_anothers() -> None:
+def test_a_batch_is_released_when_another_member_has_taken_one_of_its_records() -> None:
     runner = core(batch=3)
     (job,) = begun(runner.deliver(records(3), 0.0))
     assert outcomes(runner.ended(job, RecordTaken(), 0.0)) == [(n, "release") for n in range(3)]
 
 
-def test_what_was_lost_is_not_tried_again() -> None:
+def test_a_split_batch_leaves_out_a_lost_record() -> None:
     runner = core(batch=3)
     (job,) = begun(runner.deliver(records(3), 0.0))
     runner.lost("orders", 0, 1)
@@ -217,7 +217,7 @@ def test_what_was_lost_is_not_tried_again() -> None:
     assert batches(runner.ended(begun(out)[0], None, 0.0)) == [[2]]
 
 
-def test_what_was_lost_in_order_leaves_the_others_one_batch_at_a_time() -> None:
+def test_a_split_batch_with_a_lost_record_keeps_the_partition_order() -> None:
     runner = core(batch=3, ordering="partition", concurrency=4)
     (job,) = begun(runner.deliver(records(3), 0.0))
     runner.deliver(records(1, first=3), 0.0)
@@ -229,7 +229,7 @@ def test_what_was_lost_in_order_leaves_the_others_one_batch_at_a_time() -> None:
     assert batches(runner.ended(begun(out)[0], None, 0.0)) == [[3]]
 
 
-def test_what_was_lost_is_not_told_of() -> None:
+def test_a_batch_of_lost_records_is_not_settled() -> None:
     runner = core(batch=3, ordering="partition")
     (job,) = begun(runner.deliver(records(3), 0.0))
     for offset in range(3):
@@ -238,7 +238,7 @@ def test_what_was_lost_is_not_told_of() -> None:
     assert batches(runner.deliver(records(1, first=9), 0.0)) == [[9]]
 
 
-def test_of_a_partition_that_goes_nothing_is_tried_again() -> None:
+def test_a_split_batch_releases_the_records_of_a_revoked_partition() -> None:
     runner = core(batch=3, concurrency=2)
     (job,) = begun(runner.deliver([record(0), record(1, partition=1), record(2)], 0.0))
     runner.revoke("orders", 0)
@@ -247,7 +247,7 @@ def test_of_a_partition_that_goes_nothing_is_tried_again() -> None:
     assert batches(out) == [[1]]
 
 
-def test_a_batch_that_fails_while_it_stops_is_given_back() -> None:
+def test_a_batch_that_fails_during_shutdown_is_released() -> None:
     runner = core(batch=3)
     (job,) = begun(runner.deliver(records(3), 0.0))
     runner.stop(0.0, 30.0)
@@ -256,7 +256,7 @@ def test_a_batch_that_fails_while_it_stops_is_given_back() -> None:
     assert out[-1] == Leave()
 
 
-def test_a_batch_that_ends_while_it_stops_is_settled() -> None:
+def test_a_batch_that_succeeds_during_shutdown_is_acknowledged() -> None:
     runner = core(batch=3)
     (job,) = begun(runner.deliver(records(5), 0.0))
     assert outcomes(runner.stop(0.0, 30.0)) == [(3, "release"), (4, "release")]
@@ -298,7 +298,7 @@ def test_at_most_once_nothing_is_called_again() -> None:
     assert warning == "orders[0]@0 and 1 more are lost, as at_most_once has it: ValueError: bad"
 
 
-def test_at_most_once_what_waits_is_handled_when_it_stops_without_waiting_for_company() -> None:
+def test_at_most_once_handles_a_partial_batch_at_once_on_shutdown() -> None:
     runner = core(semantics="at_most_once", dead_letter=None, max_wait=60.0)
     assert batches(runner.deliver(records(2), 0.0)) == []
     out = runner.stop(1.0, 30.0)
@@ -309,7 +309,7 @@ def test_at_most_once_what_waits_is_handled_when_it_stops_without_waiting_for_co
 # -- payloads that do not parse ------------------------------------------------------------
 
 
-def test_what_does_not_parse_is_rejected_alone() -> None:
+def test_only_the_undecodable_record_of_a_batch_is_rejected() -> None:
     runner = core()
     (job,) = begun(runner.deliver(records(3), 0.0))
     out = runner.ended(job, None, 0.0, {job.batch[1]: PayloadError("not JSON")})
@@ -320,7 +320,7 @@ def test_what_does_not_parse_is_rejected_alone() -> None:
     ]
 
 
-def test_in_order_what_is_behind_it_comes_again() -> None:
+def test_with_partition_ordering_records_behind_an_undecodable_one_are_released() -> None:
     runner = core(ordering="partition")
     (job,) = begun(runner.deliver(records(5), 0.0))
     out = runner.ended(job, None, 0.0, {job.batch[1]: PayloadError("not JSON")})

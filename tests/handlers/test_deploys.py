@@ -30,7 +30,7 @@ def test_a_change_of_attempts_and_its_rollback_need_no_manual_step(level, caplog
     assert "bill changed retry.attempts from 3 to 5" in caplog.text
 
 
-def test_the_log_says_what_a_limit_of_zero_means(caplog):
+def test_the_log_explains_that_zero_attempts_means_unlimited_retries(caplog):
     async def story(bus, worker):
         await bus.create_group("g", GroupDefinition(topics=["a"], ordering="none"))
         async with worker("a", ordering="none", retry=Retry(attempts=3), dead_letter="dead"):

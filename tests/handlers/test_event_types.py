@@ -90,7 +90,7 @@ async def test_an_unknown_type_is_redriven_to_its_new_handler(test, bus, semanti
 
 
 @pytest.mark.parametrize("takes_none", [True, False])
-async def test_a_deletion_goes_to_the_handler_that_takes_none_or_is_undecodable(test, takes_none):
+async def test_a_deletion_goes_to_a_handler_that_accepts_none_or_else_becomes_a_dead_letter(test, takes_none):
     test.create_topic("c", 1, compact_after_ms=3_600_000)
     await test.publish("c", b"", "ada")
     await test.publish("c", Paid(), "ada")

@@ -83,7 +83,7 @@ async def test_the_worker_runs_with_the_groups_settings_and_names_a_command_that
     assert differences(has, updated(has, refused.options.definition())) == []
 
 
-async def test_it_fails_without_its_topic_and_the_commands_add_and_remove_sources(bus):
+async def test_a_worker_fails_without_its_topic_and_the_advised_commands_fix_the_group(bus):
     wider = handler(["a", "b", "eu.*"])
     with pytest.raises(GroupConflictError, match=r"cannot change topics .* may not manage") as caught:
         await recover(bus, wider)

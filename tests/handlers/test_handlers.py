@@ -53,7 +53,7 @@ async def test_retries_come_when_virtual_time_says_so() -> None:
     assert time.monotonic() - began < 30
 
 
-async def test_dead_letters_say_what_became_of_them() -> None:
+async def test_a_dead_letter_carries_its_origin_and_the_error_of_each_attempt() -> None:
     start = datetime(2030, 5, 1, tzinfo=UTC)
     async with TestBus(start=start) as bus:
         bus.include(app.bill)
@@ -105,7 +105,7 @@ async def test_a_failed_record_holds_up_its_key_and_no_other() -> None:
         assert done == [b"b1", b"b2", b"a1", b"a2", b"a3"]
 
 
-async def test_a_breaker_rests_tries_one_and_closes() -> None:
+async def test_a_breaker_opens_half_opens_and_closes_in_virtual_time() -> None:
     down = True
     called: list[int] = []
 
@@ -138,7 +138,7 @@ async def test_a_breaker_rests_tries_one_and_closes() -> None:
         assert called == [0, 0, 15, *[45] * 5]
 
 
-async def test_what_a_call_says_after_a_restart_counts() -> None:
+async def test_an_ack_after_a_broker_restart_is_kept() -> None:
     gate = asyncio.Event()
 
     @subscriber("t", group="g")
@@ -159,7 +159,7 @@ async def test_what_a_call_says_after_a_restart_counts() -> None:
         assert bus.attempts("g") == [1]
 
 
-async def test_what_was_said_right_before_a_restart_counts() -> None:
+async def test_an_ack_just_before_a_broker_restart_is_kept() -> None:
     gate, handled = asyncio.Event(), asyncio.Event()
 
     @subscriber("t", group="g")
@@ -301,7 +301,7 @@ async def test_an_exactly_once_call_that_returns_without_its_commit_has_failed()
         assert bus.attempts("g") == [1, 2]
 
 
-async def test_an_exactly_once_call_that_goes_on_over_a_restart_commits() -> None:
+async def test_an_exactly_once_call_that_spans_a_broker_restart_commits() -> None:
     gate = asyncio.Event()
 
     @subscriber("orders", group="g", semantics="exactly_once")
@@ -321,7 +321,7 @@ async def test_an_exactly_once_call_that_goes_on_over_a_restart_commits() -> Non
         assert bus.attempts("g") == [1]
 
 
-async def test_a_handler_that_ends_the_program_is_heard_of() -> None:
+async def test_system_exit_in_a_handler_reaches_the_test() -> None:
     @subscriber("t", group="g")
     async def handle(record: Record) -> None:
         raise SystemExit(3)
@@ -372,7 +372,9 @@ async def test_a_thread_may_have_a_transaction_on_the_loop_consume_its_record() 
 
 
 @pytest.mark.parametrize("hooked", [False, True])
-async def test_at_most_once_a_partition_moves_behind_what_its_owner_was_handed(hooked: bool) -> None:
+async def test_at_most_once_moves_a_partition_only_after_its_delivered_records_are_handled(
+    hooked: bool,
+) -> None:
     begun: list[tuple[int, int]] = []
 
     async def forget(partitions: list[tuple[str, int]]) -> None:
@@ -399,7 +401,7 @@ async def test_at_most_once_a_partition_moves_behind_what_its_owner_was_handed(h
         assert sorted(begun, key=lambda place: place[0]) == sorted(begun), "in order"
 
 
-async def test_at_most_once_is_settled_before_it_is_handled() -> None:
+async def test_at_most_once_does_not_retry_a_failed_record() -> None:
     @subscriber("t", group="g", semantics="at_most_once")
     async def handle(record: Record) -> None:
         raise ValueError("lost")
@@ -413,7 +415,7 @@ async def test_at_most_once_is_settled_before_it_is_handled() -> None:
         assert bus.attempts("g") == [1]
 
 
-async def test_subscriber_of_the_bus_and_what_handlers_publish() -> None:
+async def test_records_that_one_handler_publishes_reach_the_next_handler() -> None:
     bus = TestBus()
 
     @bus.subscriber("orders", group="billing")
@@ -461,7 +463,7 @@ async def test_idempotency_keys() -> None:
         assert [record.value for record in bus.records("t")] == [b"x", b"z"]
 
 
-async def test_two_handlers_that_want_different_groups_are_told() -> None:
+async def test_handlers_with_conflicting_group_definitions_raise() -> None:
     async with TestBus() as bus:
         bus.include(app.bill)
 
@@ -472,7 +474,7 @@ async def test_two_handlers_that_want_different_groups_are_told() -> None:
             await bus.settle()
 
 
-async def test_mistakes_are_told() -> None:
+async def test_misuse_of_the_test_bus_raises_a_clear_error() -> None:
     async def plain(record: Record) -> None: ...
 
     with pytest.raises(InvalidArgumentError, match="decorate it with subscriber"):
@@ -494,7 +496,7 @@ async def test_mistakes_are_told() -> None:
             pass
 
 
-async def test_what_never_ends_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_settle_raises_on_an_endless_retry_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("holdfast.testing.bus._STEPS", 300)
 
     @subscriber("t", group="g", retry=Retry(initial=0.0, maximum=0.0))

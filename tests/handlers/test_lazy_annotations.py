@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier Pythons evaluate them at once")
 
 
-def test_names_for_type_checkers_say_what_a_parameter_gets():
+def test_annotations_imported_only_for_type_checkers_still_identify_parameters():
     class Order(msgspec.Struct):
         id: int
 

@@ -61,7 +61,7 @@ async def test_a_handler_that_blocks_the_loop_is_named_with_the_time(told: Told)
     assert last.endswith("s in all")
 
 
-async def test_what_is_no_handler_is_not_taken_for_one(told: Told) -> None:
+async def test_a_loop_blocked_by_other_code_is_not_blamed_on_a_handler(told: Told) -> None:
     @subscriber("t", group="g")
     async def quick(record: Record) -> None: ...
 

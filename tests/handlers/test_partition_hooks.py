@@ -46,7 +46,7 @@ async def publish(bus: TestBus) -> None:
         seen.add((await bus.publish("orders", "x", key=f"key {number}")).partition)
 
 
-async def test_a_partition_is_let_go_before_another_member_has_it() -> None:
+async def test_on_revoked_ends_before_the_next_owners_on_assigned() -> None:
     said: list[Any] = []
     async with TestBus() as bus:
         bus.create_topic("orders", partitions=2)
@@ -71,7 +71,7 @@ async def test_a_partition_is_let_go_before_another_member_has_it() -> None:
         assert said == [("b", "went", [went]), ("a", "came", [went])]
 
 
-async def test_what_runs_ends_first_and_a_broker_does_not_wait_for_ever() -> None:
+async def test_a_revocation_waits_for_running_calls_but_not_for_a_hanging_hook() -> None:
     said: list[Any] = []
     async with TestBus() as bus:
         bus.create_topic("orders", partitions=2)
@@ -90,7 +90,7 @@ async def test_what_runs_ends_first_and_a_broker_does_not_wait_for_ever() -> Non
 
 
 @pytest.mark.parametrize("ordering", ["key", "none"])
-async def test_without_owners_all_partitions_come_once_and_none_goes(ordering: Any) -> None:
+async def test_without_partition_ownership_hooks_run_only_on_join_and_leave(ordering: Any) -> None:
     said: list[Any] = []
     async with TestBus() as bus:
         bus.create_topic("orders", partitions=2)
@@ -149,7 +149,7 @@ async def test_an_on_assigned_that_fails_is_tried_again_in_virtual_time() -> Non
         assert len(bus.calls("billing")) == 1
 
 
-async def test_totals_that_are_kept_in_memory_are_right_whoever_has_the_partition() -> None:
+async def test_on_assigned_restores_in_memory_totals_after_each_rebalance() -> None:
     """What ``on_assigned`` is for: it reads what the owners before have made durable."""
     async with TestBus() as bus:
 

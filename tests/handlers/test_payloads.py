@@ -104,7 +104,7 @@ class HoldsOdd:
         (Noted, b'{"id": 1}', Noted(1)),
     ],
 )
-def test_types(kind: Any, value: bytes, payload: Any) -> None:
+def test_payloads_decode_to_the_annotated_type(kind: Any, value: bytes, payload: Any) -> None:
     decoded = decoder_for(kind)(value)
     assert decoded == payload
     assert type(decoded) is type(payload)
@@ -151,7 +151,7 @@ def test_many_errors_are_counted() -> None:
 
 
 @pytest.mark.parametrize("kind", [Odd, list[Odd], HoldsOdd, Odd | None, dict[str, HoldsOdd], Callable, 3])
-def test_types_nothing_can_be_decoded_into(kind: Any) -> None:
+def test_an_unsupported_payload_type_is_refused(kind: Any) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         decoder_for(kind)
     assert caught.value.metadata["field"] == "payload"

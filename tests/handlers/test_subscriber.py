@@ -99,7 +99,9 @@ def decorated(function: Callable[..., Any]) -> Callable[..., Any]:
         (lambda value, record: (value, record), (ORDER, RECORD_1)),
     ],
 )
-def test_what_a_function_is_given(function: Callable[..., Any], given: tuple[object, ...]) -> None:
+def test_a_function_receives_the_arguments_that_its_signature_asks_for(
+    function: Callable[..., Any], given: tuple[object, ...]
+) -> None:
     signature = read(function)
     assert signature.call(function, VALUES) == given
     assert not signature.is_async
@@ -119,7 +121,7 @@ async def test_objects_and_methods() -> None:
         assert signature.payload is Order
 
 
-def test_what_it_takes() -> None:
+def test_a_signature_reports_which_arguments_it_takes() -> None:
     assert [read(by_name).takes(what) for what in (PAYLOAD, RECORD, CONTEXT, TRANSACTION)] == [True] * 4
     assert not read(payload_only).takes(CONTEXT)
     assert read(with_defaults).takes(CONTEXT)
@@ -203,7 +205,7 @@ def batch_written(orders: list[Order], it: list[holdfast.Record]) -> Any:  # typ
         (lambda values: (values,), (ORDER,), None),
     ],
 )
-def test_what_a_function_of_batches_is_given(
+def test_a_batch_function_receives_the_arguments_that_its_signature_asks_for(
     function: Callable[..., Any], given: tuple[object, ...], payload: Any
 ) -> None:
     signature = read(function, batch=True)
@@ -249,19 +251,19 @@ def test_payloads_of_a_batch_are_decoded_one_by_one() -> None:
     assert given.decode(b'{"id": 1}') == ORDER
 
 
-def test_what_brokers_are_told_a_death_may_be_due_to() -> None:
+def test_records_at_risk_are_concurrency_times_batch_up_to_a_limit() -> None:
     assert Options(topics=("orders",), group="g", concurrency=4, batch=50).at_risk == 200
     assert Options(topics=("orders",), group="g", concurrency=100, batch=1_000).at_risk == 10_000
 
 
-def test_a_payload_given_apart() -> None:
+def test_the_payload_option_sets_the_decoded_type() -> None:
     handler = subscriber("orders", group="billing", payload=Order)(unknown_type)
     assert handler.decode(b'{"id": 1}') == ORDER
     with pytest.raises(PayloadError):
         handler.decode(b"{}")
 
 
-def test_bytes_when_nothing_is_said() -> None:
+def test_a_payload_without_a_type_stays_bytes() -> None:
     assert subscriber("orders", group="billing")(by_name_without_tx).decode(b"\xff") == b"\xff"
     assert subscriber("orders", group="billing")(record_only).decode(b"\xff") == b"\xff"
 
@@ -345,7 +347,7 @@ def test_options_that_make_no_sense(given: dict[str, Any], field: str) -> None:
     assert caught.value.metadata["field"] == field
 
 
-def test_a_payload_nobody_takes() -> None:
+def test_the_payload_option_is_refused_if_the_function_takes_no_payload() -> None:
     with pytest.raises(InvalidArgumentError, match="takes none"):
         subscriber("orders", group="billing", payload=Order)(record_only)
 
@@ -405,13 +407,13 @@ def test_the_group_that_is_asked_for() -> None:
     )
 
 
-def test_what_is_not_said_is_left_open() -> None:
+def test_omitted_options_stay_unset_in_the_definition() -> None:
     asked = Options(topics=("orders",), group="billing").definition()
     for field in ("retry", "dead_letter_topic", "ack_timeout_ms", "max_unacked", "start"):
         assert not asked.HasField(field)  # type: ignore[arg-type]
 
 
-def test_brokers_agree_with_what_is_asked() -> None:
+def test_brokers_accept_the_definition_that_the_options_produce() -> None:
     from holdfast.cluster.group_definition import check
 
     asked = Options(topics=("orders",), group="g", retry=Retry(attempts=3), dead_letter="d").definition()

@@ -27,7 +27,7 @@ def _plan(seed: int) -> Plan:
 
 
 @pytest.mark.slow
-def test_what_handlers_are_promised_holds_and_there_is_something_to_judge() -> None:
+def test_handlers_keep_their_guarantees_in_runs_that_cover_every_event() -> None:
     seen: Counter[str] = Counter()
     for seed in SEEDS:
         began = Run(_plan(seed), NONE)
@@ -79,7 +79,7 @@ def test_quick_handlers_get_runs_and_a_changing_prefetch(monkeypatch: pytest.Mon
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [13, 24])
-def test_a_run_is_the_same_again(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_same_seed_gives_the_same_trace(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     first = run(_plan(seed)).trace
     # As on a slow machine, the thread that watches for blocked loops now wakes during the run.
     monkeypatch.setattr("holdfast.client.handlers.loop_watch._ASKED", 1000)

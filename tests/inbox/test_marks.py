@@ -41,11 +41,11 @@ def test_a_record_is_known_by_its_place_and_time_of_append() -> None:
     assert place({"traceparent": b"x"}) == ("redone", 1, 5, 1_000)
 
 
-def test_a_redriven_one_by_those_it_had_at_first() -> None:
+def test_a_redriven_record_is_known_by_its_original_position() -> None:
     assert place(REDRIVEN) == ("payments", 3, 17, 99)
 
 
-def test_what_brokers_redrive() -> None:
+def test_the_inbox_reads_the_redrive_headers_that_brokers_write() -> None:
     """A record that dies twice: as brokers write its headers, and as the inbox reads them."""
     stored = Stored(b"k", b"v", 0, (("mine", b"x"),))
     for topic, offset, append_us in (("payments", 17, 99), ("redone", 40, 500)):
@@ -65,7 +65,7 @@ def test_what_brokers_redrive() -> None:
 
 
 @pytest.mark.parametrize("broken", [{names.REDRIVE_OFFSET: b"x"}, {names.REDRIVE_TOPIC: b"\xff"}])
-def test_headers_that_say_nothing_are_left_alone(broken: dict[str, bytes]) -> None:
+def test_malformed_redrive_headers_are_ignored(broken: dict[str, bytes]) -> None:
     assert place(REDRIVEN | broken) == ("redone", 1, 5, 1_000)
     assert place({k: v for k, v in REDRIVEN.items() if k not in broken}) == ("redone", 1, 5, 1_000)
 
@@ -120,7 +120,7 @@ def test_the_drivers_are_only_imported_on_use() -> None:
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_the_names() -> None:
+def test_the_package_exports_its_public_names() -> None:
     for name in holdfast.inbox.__all__:
         assert getattr(holdfast.inbox, name).__name__ == name
     assert not hasattr(holdfast.inbox, "nonsense")

@@ -85,7 +85,7 @@ def test_a_record_is_begun_once(database: Any) -> None:
     assert inbox.begin(database.open(), record(2)) is False
 
 
-def test_a_mark_goes_with_its_transaction(database: Any) -> None:
+def test_a_mark_commits_and_rolls_back_with_its_transaction(database: Any) -> None:
     connection, inbox = database.open(), database.inbox
     assert inbox.begin(connection, record(1))
     connection.rollback()
@@ -101,7 +101,7 @@ def test_every_consumer_has_marks_of_its_own(database: Any) -> None:
     assert other.begin(connection, record(1))
 
 
-def test_a_topic_made_anew_begins_anew(database: Any) -> None:
+def test_records_of_a_recreated_topic_count_as_new(database: Any) -> None:
     connection, inbox = database.open(), database.inbox
     assert inbox.begin(connection, record(0, append_us=1_000))
     assert inbox.begin(connection, record(0, append_us=2_000)), "another record of this offset"
@@ -111,7 +111,7 @@ def test_a_topic_made_anew_begins_anew(database: Any) -> None:
     assert not inbox.begin(connection, record(0, append_us=2_000))
 
 
-def test_two_at_once_do_not_both_begin(database: Any) -> None:
+def test_two_concurrent_transactions_cannot_both_begin_a_record(database: Any) -> None:
     first, second = database.open(), database.open()
     assert database.inbox.begin(first, record(1))
     with pytest.raises((sqlite3.OperationalError, sqlalchemy.exc.OperationalError), match="locked"):
@@ -137,7 +137,7 @@ def test_a_lock_that_cannot_be_waited_for_says_why(database: Any) -> None:
         database.inbox.begin(second, record(2))
 
 
-def test_prune_deletes_what_is_settled_and_old(database: Any) -> None:
+def test_prune_deletes_old_marks_of_settled_records(database: Any) -> None:
     connection, inbox = database.open(), database.inbox
     other = type(inbox)("audit")
     for offset in range(5):

@@ -44,7 +44,7 @@ def replica_of(*batches: int, group: bus_pb2.GroupDefinition | None = None) -> R
     return replica
 
 
-def test_nothing_is_settled() -> None:
+def test_all_records_count_as_lag_when_none_is_settled() -> None:
     replica = replica_of(3, 2)
     found = lag(replica)
     assert (found.records, found.floor, found.end, found.retrying, found.parked) == (5, 0, 5, 0, 0)
@@ -57,7 +57,7 @@ def test_an_empty_partition() -> None:
     assert (found.records, found.oldest_append_us, found.last_append_us, found.end) == (0, 0, 0, 0)
 
 
-def test_the_floor_and_what_is_above_it() -> None:
+def test_lag_leaves_out_settled_records_above_the_floor() -> None:
     replica = replica_of(3, 2, 5)
     replica.do(settle("g", flow(floor=2, offsets=[4, 7, 9])))
     found = lag(replica)
@@ -97,7 +97,7 @@ def test_bits_over_several_chunks() -> None:
     assert (lag(replica).records, lag(replica).floor) == (3, CHUNK - 1)
 
 
-def test_the_first_open_record_is_chunks_behind_the_start() -> None:
+def test_the_oldest_unsettled_record_is_found_several_chunks_past_the_start() -> None:
     replica = replica_of(10, 2 * CHUNK, 10)
     end = 2 * CHUNK + 20
     replica.do(settle("g", flow(offsets=range(5, end - 5))))
@@ -122,7 +122,7 @@ def test_records_that_wait_and_are_parked() -> None:
     assert (found.records, found.retrying, found.parked) == (4, 1, 1)
 
 
-def test_what_it_has_not_begun_with() -> None:
+def test_lag_of_an_unread_partition_counts_from_the_start_position() -> None:
     replica = Replica()
     replica.topic("t", 2)
     replica.topic("tea")
@@ -142,7 +142,7 @@ def test_what_it_has_not_begun_with() -> None:
     assert behind(replica, "late") == [("t", 0, 1), ("t", 1, 0), ("other", 0, 3)]
 
 
-def test_it_will_begin_at_a_time() -> None:
+def test_lag_of_an_unread_partition_counts_from_the_start_time() -> None:
     replica = Replica()
     replica.topic("t")
     for times in ([10, 20, 30], [40, 50]):
@@ -169,7 +169,7 @@ def test_a_group_that_only_committed_offsets() -> None:
     assert behind(replica) == [("t", 1, 2)]
 
 
-def test_an_implicit_group_is_behind_where_it_has_been() -> None:
+def test_an_implicit_group_has_lag_only_where_it_has_committed() -> None:
     replica = Replica()
     replica.topic("t", 2)
     replica.do(append(1, [(0, 5), (1, 5)]))
@@ -179,7 +179,7 @@ def test_an_implicit_group_is_behind_where_it_has_been() -> None:
     assert behind(replica) == [("t", 1, 2)]
 
 
-def test_what_it_does_not_read_any_more_is_no_lag() -> None:
+def test_a_topic_that_the_group_no_longer_reads_has_no_lag() -> None:
     replica = replica_of(5)
     replica.topic("u")
     replica.do(commit("g", (1, 0, 2)))
@@ -212,7 +212,7 @@ def test_a_seek() -> None:
     assert (lag(replica).records, lag(replica).retrying) == (7, 0)
 
 
-def test_going_on_behind_a_partition() -> None:
+def test_a_listing_resumes_after_a_given_partition() -> None:
     replica = Replica()
     replica.topic("t", 3)
     replica.topic("u")
@@ -223,7 +223,7 @@ def test_going_on_behind_a_partition() -> None:
     assert lags(replica, after=(2, 0)) == []
 
 
-def test_damage_is_said() -> None:
+def test_a_damaged_index_raises() -> None:
     replica = replica_of(5)
     for key, _ in list(replica.w.scan(Table.INDEX)):
         replica.w.delete(Table.INDEX, key)
@@ -234,7 +234,7 @@ def test_damage_is_said() -> None:
 @pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.data())
-def test_against_sets_and_another_replica(data: st.DataObject) -> None:
+def test_lag_agrees_with_a_set_model_and_with_another_replica(data: st.DataObject) -> None:
     """Two replicas that applied the same entries say the same; both are right."""
     one, two = replica_of(), Replica()
     batches: list[tuple[int, int, int]] = []  # first offset, end, append time

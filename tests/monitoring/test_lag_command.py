@@ -43,7 +43,7 @@ def bus(monkeypatch: pytest.MonkeyPatch) -> Bus:
     return found
 
 
-def test_once(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
+def test_lag_prints_one_table_without_watch(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["group", "lag", "g"]) == 0
     assert bus.asked == ["g"]
     assert [line.split() for line in capsys.readouterr().out.splitlines()][1] == [

@@ -75,7 +75,7 @@ async def refused(call: Any) -> tuple[str, str | None]:
     return reason, facts.get("field")
 
 
-async def test_what_it_says() -> None:
+async def test_lag_reports_records_floor_end_retries_and_parks() -> None:
     async with Served(make_engine()) as served:
         await topic(served, "t", 2, records=5)
         await put(served, "g", "t")
@@ -91,7 +91,7 @@ async def test_what_it_says() -> None:
         assert (second.records, second.floor, second.retrying) == (5, 0, 0)
 
 
-async def test_seconds_are_counted_from_the_oldest_and_never_below_nothing() -> None:
+async def test_lag_seconds_count_from_the_oldest_record_and_are_never_negative() -> None:
     async with Served(make_engine()) as served:
         await topic(served, "t", records=2)
         await put(served, "g", "t")
@@ -156,7 +156,7 @@ async def test_pages_of_partitions() -> None:
         assert [len(page.lags) for page in few] == [1] * 21
 
 
-async def test_a_group_that_goes_between_two_pages() -> None:
+async def test_paging_continues_when_a_group_is_deleted_between_pages() -> None:
     async with Served(make_engine()) as served:
         await topic(served, "t", 3)
         for name in ("a", "b"):

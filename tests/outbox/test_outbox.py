@@ -139,7 +139,7 @@ async def running(database: Any, bus: Bus, **given: Any) -> AsyncIterator[Relay]
 # -- put --------------------------------------------------------------------------------
 
 
-async def test_what_is_committed_is_published_and_nothing_else(database: Any) -> None:
+async def test_only_committed_rows_are_published(database: Any) -> None:
     connection = database.open()
     database.outbox.put(connection, "orders", b"rolled back")
     connection.rollback()
@@ -185,7 +185,7 @@ async def test_what_is_committed_is_published_and_nothing_else(database: Any) ->
         ({"timestamp": "now"}, "timestamp"),
     ],
 )
-def test_what_could_not_be_published_is_refused_at_once(given: dict[str, Any], field: str) -> None:
+def test_put_refuses_a_record_that_could_not_be_published(given: dict[str, Any], field: str) -> None:
     connection = sqlite3.connect(":memory:")
     everything = {"topic": "orders", "value": b"v", **given}
     with pytest.raises((InvalidArgumentError, TypeError)) as caught:
@@ -195,7 +195,7 @@ def test_what_could_not_be_published_is_refused_at_once(given: dict[str, Any], f
     connection.close()
 
 
-def test_connections_that_will_not_do(tmp_path: Path) -> None:
+def test_autocommit_and_foreign_connections_are_refused(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "db", isolation_level=None) as connection:
         SqliteOutbox().create(connection)
         with pytest.raises(DatabaseError, match="BEGIN"):
@@ -240,7 +240,7 @@ async def test_rows_go_in_order_and_are_deleted(database: Any) -> None:
     assert all(record["timestamp"] > 1_600_000_000_000_000 for record in bus.records)
 
 
-async def test_what_is_stored_is_not_published_again_when_it_could_not_be_deleted(
+async def test_a_published_row_is_not_republished_when_its_deletion_fails(
     database: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(database, *[("orders", b"%d" % n) for n in range(10)])
@@ -290,7 +290,9 @@ async def test_two_relays_store_nothing_twice_and_keep_the_order(database: Any) 
     assert bus.stored == [("orders", b"%d" % n) for n in range(200)]
 
 
-async def test_a_record_nobody_takes_is_set_aside(database: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_row_that_the_broker_refuses_is_set_aside(
+    database: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     put(database, ("orders", b"good"), ("orders", b"huge"), ("orders", b"better"))
     bus = Bus()
     bus.refuse = lambda topic, value: RecordTooLargeError("too large") if value == b"huge" else None
@@ -312,7 +314,7 @@ async def test_count_failed_counts_the_rows_that_are_set_aside_by_topic(database
         assert database.outbox.count_failed(connection) == {"a": 2, "b": 1}
 
 
-async def test_a_topic_that_is_not_there_rests_and_the_others_go_on(
+async def test_a_missing_topic_delays_only_its_own_rows(
     database: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(relay_module, "REST", 0.2)
@@ -396,7 +398,7 @@ async def test_a_database_that_is_away_is_connected_to_again(
     assert "ConnectionError: no route" in caplog.text
 
 
-async def test_a_closed_client_ends_it(database: Any) -> None:
+async def test_a_closed_client_ends_the_relay(database: Any) -> None:
     put(database, ("orders", b"v"))
     bus = Bus()
     bus.refuse = lambda *_: ClosedError("the client has been closed")
@@ -405,7 +407,7 @@ async def test_a_closed_client_ends_it(database: Any) -> None:
     assert len(left(database)) == 1
 
 
-async def test_it_can_be_cancelled_and_run_again(database: Any) -> None:
+async def test_a_relay_can_be_cancelled_and_run_again(database: Any) -> None:
     relay = Relay(Bus(), database.outbox, database.connect, poll=0.01)
     for number in range(2):
         put(database, ("t", b"x"))

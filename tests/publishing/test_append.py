@@ -57,7 +57,7 @@ def test_a_stamp_before_1970_is_taken_as_1970() -> None:
     assert ack(applied.results[0]).append_time_us == 0
 
 
-def test_all_or_none() -> None:
+def test_an_append_to_several_partitions_is_all_or_nothing() -> None:
     replica = Replica()
     topic_id = replica.topic("t", 2)
     assert replica.refused(append(topic_id, [(0, 1), (2, 1)])) == (
@@ -135,7 +135,7 @@ def test_a_retry_may_be_cut_differently(replica: Replica) -> None:
     assert acks(replica.do(append(1, [(0, 3, 4)], producer=7))) == [(0, 8, 3, True)]
 
 
-def test_a_retry_older_than_what_is_remembered_is_still_a_duplicate(replica: Replica) -> None:
+def test_a_retry_older_than_the_remembered_batches_is_still_a_duplicate(replica: Replica) -> None:
     for i in range(20):
         replica.do(append(1, [(0, 2, 2 * i)], producer=7))
     for i in range(20):
@@ -181,7 +181,7 @@ def test_sequences_are_of_one_producer_and_partition(replica: Replica) -> None:
         assert not ack(replica.do(op)).duplicate
 
 
-def test_a_request_may_mix_retries_and_news(replica: Replica) -> None:
+def test_a_request_may_mix_retried_and_new_batches(replica: Replica) -> None:
     replica.do(append(1, [(0, 2, 0)], producer=7))
     applied = replica.run(append(1, [(0, 2, 0), (1, 3, 0)], producer=7))
     assert acks(applied.results[0]) == [(0, 0, 2, True), (1, 0, 3, False)]
@@ -194,7 +194,7 @@ def test_retries_within_one_entry(replica: Replica) -> None:
     assert [acks(each)[0][1:] for each in applied.results] == [(0, 2, False), (0, 2, True), (2, 2, False)]
 
 
-def test_a_retry_of_what_was_trimmed_is_a_duplicate(replica: Replica) -> None:
+def test_a_retry_of_trimmed_records_is_a_duplicate(replica: Replica) -> None:
     replica.do(append(1, [(0, 2, 0)], producer=7))
     replica.do(trim(1, 0, 2))
     assert acks(replica.do(append(1, [(0, 2, 0)], producer=7))) == [(0, 0, 2, True)]
@@ -244,7 +244,7 @@ def test_a_producer_of_a_dropped_transaction_is_not_known() -> None:
     assert acks(replica.do(append(topic_id, [(0, 3, 0)], producer=7))) == [(0, 0, 3, False)]
 
 
-def test_no_more_producers_are_kept_in_mind_than_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_producer_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("holdfast.cluster.state.catalog._MAX_PRODUCERS", 3)
     replica = Replica()
     topic_id = replica.topic("t", 8)

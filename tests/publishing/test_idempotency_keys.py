@@ -55,14 +55,14 @@ def test_a_repeat_is_answered_with_the_first_place() -> None:
     assert repeats(replica, keyed(topic_id, (0, "ba"))) == [(0, 0, 1, 0), (0, 1, 0, 0)]
 
 
-def test_one_repeat_and_nothing_is_stored() -> None:
+def test_one_duplicate_key_refuses_the_whole_operation() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a")))
     assert repeats(replica, keyed(topic_id, (0, "bc"), (1, "da"))) == [(1, 1, 0, 0)]
     assert acks(replica.do(keyed(topic_id, (0, "bc"), (1, "d")))) == [(0, 1, 2, False), (1, 0, 1, False)]
 
 
-def test_twice_in_one_operation() -> None:
+def test_a_key_that_occurs_twice_in_one_operation_is_a_duplicate() -> None:
     replica, topic_id = with_topic()
     assert repeats(replica, keyed(topic_id, (0, "ab"), (1, "ba"))) == [(1, 0, 0, -1), (1, 1, 0, -1)]
 
@@ -84,7 +84,7 @@ def test_keys_of_two_topics_are_apart() -> None:
     assert repeats(replica, keyed(other, (0, "a"))) == [(0, 0, 0, 0)]
 
 
-def test_it_is_forgotten_by_stamped_time_to_the_microsecond() -> None:
+def test_a_key_expires_by_stamped_time_to_the_microsecond() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a")))
     stored_at = replica.time_us
@@ -96,7 +96,7 @@ def test_it_is_forgotten_by_stamped_time_to_the_microsecond() -> None:
     assert marks.count(replica.w) == replica.w.count(Table.MARK_AGES) == 1
 
 
-def test_a_repeat_does_not_make_it_known_for_longer() -> None:
+def test_a_duplicate_does_not_extend_the_window_of_its_key() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a")))
     replica.time_us += TTL_US // 2
@@ -105,14 +105,14 @@ def test_a_repeat_does_not_make_it_known_for_longer() -> None:
     assert acks(replica.do(keyed(topic_id, (0, "a")))) == [(0, 1, 1, False)]
 
 
-def test_what_was_trimmed_is_still_known() -> None:
+def test_the_key_of_a_trimmed_record_is_still_known() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a")))
     replica.do(trim(topic_id, 0, 1))
     assert repeats(replica, keyed(topic_id, (0, "a"))) == [(0, 0, 0, 0)]
 
 
-def test_another_window_is_for_what_comes() -> None:
+def test_a_changed_window_applies_to_new_keys() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a")))
     replica.do(update("t", idempotency_ttl_ms=10 * TTL_MS))
@@ -129,7 +129,7 @@ def test_a_topic_without_a_window_takes_no_keys() -> None:
     assert (reason, facts["field"]) == ("FAILED_PRECONDITION", "idempotency_keys")
 
 
-def test_what_is_refused() -> None:
+def test_invalid_keyed_appends_are_refused() -> None:
     replica, topic_id = with_topic()
     assert replica.refused(keyed(topic_id, (0, "a"), producer=7)) == (
         "INVALID_ARGUMENT",
@@ -155,7 +155,7 @@ def full(limits: StateLimits) -> tuple[Replica, int]:
 @pytest.mark.parametrize(
     "limits", [StateLimits(max_marks_per_topic=10), StateLimits(max_marks=10)], ids=["topic", "all"]
 )
-def test_at_the_bound_it_is_told_to_try_again(limits: StateLimits) -> None:
+def test_new_keys_at_the_limit_are_refused_as_overloaded(limits: StateLimits) -> None:
     replica, topic_id = full(limits)
     before = replica.dump()
     (result,) = replica.run(keyed(topic_id, (0, "k"))).results
@@ -176,13 +176,13 @@ def test_a_full_topic_leaves_the_others_alone() -> None:
     replica.do(keyed(other, (0, "k")))
 
 
-def test_one_operation_is_not_larger_than_the_bound() -> None:
+def test_an_operation_with_more_keys_than_the_limit_is_refused() -> None:
     replica, topic_id = with_topic(StateLimits(max_marks_per_topic=3))
     assert replica.refused(keyed(topic_id, (0, "abcd")))[0] == "OVERLOADED"
     replica.do(keyed(topic_id, (0, "abc")))
 
 
-def test_who_writes_cleans_up_a_bounded_number() -> None:
+def test_a_keyed_append_deletes_a_bounded_number_of_expired_marks() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "abcdefghijklmnopqrstuvwxyz")))
     replica.time_us += TTL_US
@@ -194,7 +194,7 @@ def test_who_writes_cleans_up_a_bounded_number() -> None:
     assert marks.count(replica.w) == cursors.marks_of(replica.w, topic_id) == 5
 
 
-def test_a_key_whose_mark_is_over_and_still_there_is_new() -> None:
+def test_a_key_with_an_expired_but_undeleted_mark_is_new() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "abcdefghijklmnopqrst")))
     replica.time_us += TTL_US
@@ -206,7 +206,7 @@ def test_a_key_whose_mark_is_over_and_still_there_is_new() -> None:
 # -- expiry -----------------------------------------------------------------------------
 
 
-def test_expiry_goes_in_steps_and_says_when_more_is_left() -> None:
+def test_expiry_works_in_steps_and_reports_when_more_is_left() -> None:
     replica, topic_id = with_topic(StateLimits(step_rows=4))
     replica.do(keyed(topic_id, (0, "abcdefghij")))
     assert not replica.do(expire_marks()).more
@@ -234,7 +234,7 @@ def test_marks_of_a_deleted_topic_expire() -> None:
     assert not list(replica.w.scan(Table.CURSORS))
 
 
-def test_what_the_leader_plans() -> None:
+def test_the_leader_plans_expiry_in_bounded_operations() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "abcdefghij")))
     now = replica.time_us
@@ -251,7 +251,7 @@ def test_what_the_leader_plans() -> None:
 # -- what outlives a process ------------------------------------------------------------
 
 
-def test_a_restart_keeps_them_and_a_turn_that_is_lost_does_not() -> None:
+def test_committed_keys_survive_a_restart_and_aborted_keys_do_not() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a")))
     replica.store.commit()
@@ -262,7 +262,7 @@ def test_a_restart_keeps_them_and_a_turn_that_is_lost_does_not() -> None:
     assert acks(replica.do(keyed(topic_id, (0, "b")))) == [(0, 1, 1, False)]
 
 
-def test_a_snapshot_has_them() -> None:
+def test_a_snapshot_includes_the_keys() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "a"), (1, "b")))
     identity.write_identity(replica.w, "c", "n1")

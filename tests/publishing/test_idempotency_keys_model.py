@@ -180,7 +180,7 @@ TestMarksAgainstADictionary = pytest.mark.slow(MarksAgainstADictionary.TestCase)
 TestMarksAgainstADictionary.settings = settings(max_examples=80, stateful_step_count=40, deadline=None)
 
 
-def test_one_entry_of_many_operations() -> None:
+def test_operations_of_one_entry_see_each_others_keys() -> None:
     """Operations of one entry see each other's marks, at one stamped time."""
     replica = Replica(LIMITS)
     topic = replica.topic("a", 1, idempotency_ttl_ms=1_000)

@@ -167,7 +167,7 @@ async def test_a_key_twice_in_one_request_is_stored_once() -> None:
         assert logs(served) == [[b"1", b"2", b"4"], [b"x", b"y"], []]
 
 
-async def test_keys_that_are_all_empty_are_none() -> None:
+async def test_empty_keys_count_as_no_keys() -> None:
     async with Served(make_engine()) as served:
         await with_topic(served, ttl_ms=0)
         answer = await served.bus.Publish(plain("--", partition=0))
@@ -217,7 +217,7 @@ def make_competitor() -> Competitor:
     return engine
 
 
-async def test_others_may_get_in_between_a_few_times() -> None:
+async def test_a_publish_succeeds_after_a_few_races_for_its_keys() -> None:
     engine = make_competitor()
     async with Served(engine) as served:
         await with_topic(served)
@@ -227,7 +227,7 @@ async def test_others_may_get_in_between_a_few_times() -> None:
         assert logs(served) == [[b"4"], [], [b"a", b"b", b"c"]]
 
 
-async def test_who_meets_others_again_and_again_is_told_to_try_again() -> None:
+async def test_a_publish_that_keeps_losing_races_is_refused_as_overloaded() -> None:
     engine = make_competitor()
     async with Served(engine) as served:
         await with_topic(served)
@@ -240,7 +240,7 @@ async def test_who_meets_others_again_and_again_is_told_to_try_again() -> None:
         assert served.admission.calls == served.admission.bytes == 0
 
 
-async def test_a_failure_in_the_second_round_is_the_answer() -> None:
+async def test_an_error_in_the_second_round_reaches_the_caller() -> None:
     engine = make_competitor()
     async with Served(engine) as served:
         await with_topic(served)
@@ -257,7 +257,7 @@ async def test_a_failure_in_the_second_round_is_the_answer() -> None:
         assert error_of(caught.value)[1] == "NO_LEADER"
 
 
-async def test_what_is_under_way_with_keys_is_bounded() -> None:
+async def test_keyed_records_in_flight_are_bounded() -> None:
     async with Served(make_engine()) as served:
         await with_topic(served)
         served.engine.hold = True
@@ -327,7 +327,7 @@ async def test_bad_keys_name_their_field(case: str) -> None:
         assert served.admission.calls == served.admission.bytes == 0
 
 
-def test_what_stands_in_the_log_for_a_key() -> None:
+def test_the_stored_hash_of_a_key_is_stable() -> None:
     """Brokers of all versions have to write the same: XXH3-128 of the topic's id and the key."""
     row = topics.TopicRow(7, "t", 1, 0, 0, 0, 0, HOUR_MS)
     encoder = PublishEncoder(Limits(), SystemClock())
@@ -346,7 +346,7 @@ async def test_the_longest_key() -> None:
 
 
 @pytest.mark.parametrize("request_", [plain("a", partition=0), batched((0, "a"))], ids=["plain", "batches"])
-async def test_a_topic_without_a_window_says_what_to_do(request_: bus_pb2.PublishRequest) -> None:
+async def test_the_error_for_a_topic_without_a_window_names_the_fix(request_: bus_pb2.PublishRequest) -> None:
     async with Served(make_engine()) as served:
         await with_topic(served, ttl_ms=0)
         with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -357,7 +357,7 @@ async def test_a_topic_without_a_window_says_what_to_do(request_: bus_pb2.Publis
         assert logs(served) == [[], [], []]
 
 
-async def test_a_stream_takes_none_and_goes_on() -> None:
+async def test_a_stream_refuses_idempotency_keys_and_stays_open() -> None:
     async with Served(make_engine()) as served:
         await with_topic(served)
 

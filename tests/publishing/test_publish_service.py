@@ -224,7 +224,7 @@ async def test_stream_answers_in_order_and_survives_errors() -> None:
         assert served.admission.calls == 0
 
 
-async def test_a_numbered_stream_goes_on_from_the_sequence_of_what_was_refused() -> None:
+async def test_a_numbered_stream_resumes_at_the_sequence_of_the_refused_request() -> None:
     """As docs/reference/grpc.md tells clients to."""
     async with Served(make_engine()) as served:
         await with_topic(served)
@@ -357,7 +357,7 @@ async def test_stream_waits_while_the_engine_is_full() -> None:
         call.cancel()
 
 
-async def test_an_abandoned_stream_gives_back_what_it_held() -> None:
+async def test_an_abandoned_stream_frees_its_admission() -> None:
     async with Served(make_engine()) as served:
         await with_topic(served)
         served.engine.hold = True
@@ -374,7 +374,7 @@ async def test_an_abandoned_stream_gives_back_what_it_held() -> None:
 
 
 @pytest.mark.parametrize("streamed", [False, True])
-async def test_what_finds_no_room_does_not_count_for_a_quota(streamed: bool) -> None:
+async def test_a_shed_request_does_not_count_towards_a_quota(streamed: bool) -> None:
     engine = make_engine()
     quota = quotas_pb2.Quota(identity="*", requests_per_second=1)
     quota_rows.write(engine.store.writer(), "*", "", quota.SerializeToString())
@@ -427,7 +427,7 @@ async def test_all_waits_of_a_publish_together_are_bounded() -> None:
         assert shedder.calls == 0
 
 
-async def test_the_quota_of_streams_holds_on_a_broker_that_nobody_has_published_to() -> None:
+async def test_the_quota_of_streams_holds_before_the_first_publish() -> None:
     engine = make_engine()
     quota = quotas_pb2.Quota(identity="*", streams=1)
     quota_rows.write(engine.store.writer(), quota.identity, quota.topic, quota.SerializeToString())

@@ -67,7 +67,7 @@ async def test_plain_records(keys: list[bytes]) -> None:
     assert (partition in (0, 1, 2), offset, records) == (True, 3, 1)
 
 
-async def test_what_makes_no_sense_is_passed_over() -> None:
+async def test_invalid_traces_are_ignored() -> None:
     traces = [trace(partition=9), trace(partition=1, index=5), trace("nonsense"), trace("")]
     assert await publish(with_batches(1, 1, traces=traces)) == [(None, -1, 1), (1, -1, 1)]
     many = [trace(partition=0)] * (MOST + 5)

@@ -44,7 +44,7 @@ def whole(opened: OpenRequest) -> bus_pb2.PublishRequest:
 
 
 @given(REQUESTS)
-def test_it_is_what_protobuf_reads(request: bus_pb2.PublishRequest) -> None:
+def test_the_fast_parser_agrees_with_protobuf(request: bus_pb2.PublishRequest) -> None:
     opened = open_publish(request.SerializeToString())
     if opened is not None:
         assert whole(opened) == request
@@ -55,7 +55,9 @@ def test_it_is_what_protobuf_reads(request: bus_pb2.PublishRequest) -> None:
 
 
 @given(REQUESTS.filter(lambda request: len(request.batches) > 0), st.data())
-def test_damage(request: bus_pb2.PublishRequest, data: st.DataObject) -> None:
+def test_damaged_bytes_are_refused_or_parsed_as_protobuf_does(
+    request: bus_pb2.PublishRequest, data: st.DataObject
+) -> None:
     raw = bytearray(request.SerializeToString())
     for _ in range(data.draw(st.integers(1, 3))):
         at = data.draw(st.integers(0, min(len(raw), 200) - 1))

@@ -378,7 +378,7 @@ async def test_records_that_retention_removes_are_missed_and_a_start_among_them_
         assert (await bus.start_replay("again", "billing", start=began + timedelta(seconds=2_000))).total == 5
 
 
-async def test_a_replay_of_a_compacted_topic_gives_what_is_left_and_ends_inside_a_hole():
+async def test_a_replay_of_a_compacted_topic_gives_the_retained_records_and_ends_inside_a_hole():
     client, seen = holdfast.connect("unused:1"), []
     client.include(billing(seen))
     async with TestBus(client) as bus:

@@ -83,7 +83,7 @@ async def follower() -> Follower:
     return Follower(asyncio.get_running_loop())
 
 
-async def test_a_replay_ends_where_the_log_does_not_where_this_replica_is(follower: Follower) -> None:
+async def test_a_replay_on_a_lagging_replica_reaches_the_end_of_the_log(follower: Follower) -> None:
     messages = await follower.replay()
     assert [record.offset for message in messages for record in message.records] == list(range(10))
     assert not any(message.unconfirmed for message in messages)
@@ -93,7 +93,7 @@ async def test_a_replay_goes_on_where_another_replica_stopped(follower: Follower
     assert await follower.offsets(start=bus_pb2.Position(offset=8)) == [8, 9]
 
 
-async def test_an_end_that_another_replica_has_named(follower: Follower) -> None:
+async def test_a_replica_serves_an_end_offset_from_another_replica(follower: Follower) -> None:
     ends = bus_pb2.PartitionOffsets(offsets={0: 9})
     assert await follower.offsets(end=bus_pb2.Position(offsets=ends)) == list(range(9))
 

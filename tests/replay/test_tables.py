@@ -106,7 +106,7 @@ async def test_bad_input_gets_a_clear_answer(bus):
                 await table.put(key, value)
 
 
-async def test_a_reader_of_changes_that_falls_too_far_behind_is_told(bus, monkeypatch):
+async def test_a_reader_of_changes_that_falls_too_far_behind_gets_an_error(bus, monkeypatch):
     monkeypatch.setattr(changes_module, "MAX_WAITING_BYTES", 200)
     async with bus.table("prices", payload=int) as table:
         changes = table.changes()

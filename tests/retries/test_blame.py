@@ -71,7 +71,7 @@ def announce(member, place):
     ("attempts", "partitions", "prefetch", "silently"),
     [(1, 1, 1_000, False), (1, 3, 8, True), (3, 3, 1_000, True), (2, 1, 1, False)],
 )
-def test_a_killer_costs_its_attempts_and_a_few_crashes(
+def test_a_record_that_kills_its_worker_is_dead_lettered_after_few_crashes(
     start, extra, ordering, attempts, partitions, prefetch, silently
 ):
     """The last acks die with each member, and a new leader follows each crash."""
@@ -219,7 +219,7 @@ def test_the_work_of_an_ack_does_not_grow_with_the_suspects():
 
 
 @pytest.mark.parametrize(("kills", "expected"), [(2, 0), (10, 1)])
-def test_kills_pause_a_process_for_at_most_one_record(kills, expected):
+def test_worker_kills_pause_a_process_for_at_most_one_record(kills, expected):
     group = Group(records=8)
     for _ in range(kills):
         group.lose(group.start(**SHARING_WORKER))

@@ -23,7 +23,7 @@ def _plan(seed: int, guest: str) -> Plan:
 @pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_members_are_promised_holds(seed: int, guest: str) -> None:
+def test_members_keep_their_guarantees_with_poison_records(seed: int, guest: str) -> None:
     assert run(_plan(seed, guest)).violations == ()
 
 
@@ -60,5 +60,5 @@ def test_nothing_is_handled_twice_where_once_is_asked_for() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
-def test_a_run_is_the_same_again(guest: str) -> None:
+def test_the_same_seed_gives_the_same_trace(guest: str) -> None:
     assert run(_plan(3, guest)).trace == run(_plan(3, guest)).trace

@@ -91,7 +91,7 @@ def test_the_command_shows_the_causes(capsys):
     assert output.as_dict(described(world))["redeliveries"]["death"]["records"] == 10
 
 
-async def test_a_member_tells_a_new_leader_what_it_had_prefetched():
+async def test_prefetched_records_count_as_redeliveries_after_a_leader_change():
     client = connect("127.0.0.1:7450")
     async with TestBus(client) as bus, client:
         await client.create_topic("t", partitions=1)

@@ -52,13 +52,13 @@ ALL = [(topic, partition, offset) for topic in (1, 2) for partition in (0, 1) fo
 
 @pytest.mark.parametrize("limit", [1, 4, 9, 36, 100])
 @pytest.mark.parametrize("max_rows", [1, 7, 100])
-def test_pages_are_the_whole_list(replica: Replica, limit: int, max_rows: int) -> None:
+def test_the_pages_add_up_to_the_whole_list(replica: Replica, limit: int, max_rows: int) -> None:
     assert pages(replica, limit, max_rows=max_rows) == ALL
     parked = [place for place in ALL if place[2] % 2]
     assert pages(replica, limit, parked=True, max_rows=max_rows) == parked
 
 
-def test_what_is_below_the_floor_or_trimmed_is_not_listed(replica: Replica) -> None:
+def test_settled_and_trimmed_records_are_not_listed(replica: Replica) -> None:
     replica.do(commit("g", (1, 0, 4)))
     replica.do(trim(1, 1, 10))
     park(replica, "g", 1, 0, 1)  # as a bounded step may leave it
@@ -78,6 +78,6 @@ def test_topics_that_are_gone_are_passed_over(replica: Replica, max_rows: int) -
     assert pages(replica, 3, max_rows=max_rows) == [place for place in ALL if place[0] == 2]
 
 
-def test_nobody_waits() -> None:
+def test_a_group_without_retries_gives_an_empty_list() -> None:
     replica = Replica()
     assert waiting(replica.w, "g", limit=10) == ([], None)

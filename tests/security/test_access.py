@@ -101,7 +101,7 @@ async def test_a_token_ends_at_its_time() -> None:
     book.close()
 
 
-async def test_callers_are_known_by_what_they_prove() -> None:
+async def test_callers_are_identified_by_certificate_or_token() -> None:
     engine = make_engine()
     book = TokenBook(engine.store, engine.bridge, Clock(), offline_s=30)
     identify = Identifier(Tls(), lambda: ("n1", "n2"), book, None).identify
@@ -203,7 +203,7 @@ async def test_a_broker_that_is_behind_asks_for_the_feature_level_before_it_refu
     assert await service.revoke_token(revoke, 5) == access_pb2.RevokeTokenResponse()
 
 
-async def test_nobody_publishes_to_the_trail() -> None:
+async def test_no_identity_may_publish_to_the_audit_topic() -> None:
     engine = make_engine()
     policy = Policy(engine.store, engine.bridge, Auth(required=True, admins="root"))
     CALLER.set(Caller("root", "certificate"))
@@ -213,7 +213,7 @@ async def test_nobody_publishes_to_the_trail() -> None:
         await policy.demand((Need("publish", "topic", "holdfast.audit"),))
 
 
-def test_a_refusal_quotes_what_a_shell_would_change() -> None:
+def test_a_refusal_quotes_shell_characters_in_its_advice() -> None:
     error = refusal("Zoë X", Need("manage", "cluster", "*"))
     assert error.message.endswith("holdfast auth allow 'Zoë X' manage '*'")
     assert isinstance(refusal("anonymous", Need("consume", "topic", "t")), UnauthenticatedError)
@@ -272,7 +272,7 @@ async def test_an_upgrade_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) ->
     assert auditor.encode(AuditEvent("x", "y"), op) == encode_op(op)
 
 
-async def test_callers_with_short_deadlines_do_not_begin_to_wait_anew(
+async def test_short_deadlines_do_not_restart_the_wait_for_an_upgrade(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = 0.0

@@ -54,7 +54,7 @@ async def test_a_member_that_redefines_an_implicit_group_needs_the_dead_letter_t
         assert WRITE_TRAIL in to_consume(reader, "g", (), wanted)
 
 
-async def test_explanations_agree_with_what_is_refused() -> None:
+async def test_access_checks_agree_with_actual_refusals() -> None:
     engine = make_engine()
     node = make_node(engine, auth=Auth(required=True, admins="root"))
     service = AccessService(node)

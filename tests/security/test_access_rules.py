@@ -51,7 +51,7 @@ RULES = Rules(
         ("stranger consume topic anything", None),
     ],
 )
-def test_answers(asked: str, by: str | None) -> None:
+def test_allows_returns_the_matching_grant(asked: str, by: str | None) -> None:
     identity, action, kind, name = asked.split()
     for _ in range(2):  # the second time from memory
         found = RULES.allows(identity, action, kind, name)
@@ -59,7 +59,7 @@ def test_answers(asked: str, by: str | None) -> None:
         assert found is None or found.identity == identity
 
 
-def test_who_sees_a_name() -> None:
+def test_any_grant_on_a_name_makes_it_visible() -> None:
     assert RULES.allows_some("billing", "topic", "orders.eu")
     assert RULES.allows_some("root", "group", "g")
     assert not RULES.allows_some("billing", "topic", "stock")

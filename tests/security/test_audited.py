@@ -44,7 +44,7 @@ def trail(replica: Replica) -> list[str]:
     ]
 
 
-def test_a_change_is_recorded_with_it() -> None:
+def test_a_change_and_its_audit_record_are_applied_together() -> None:
     replica = Replica()
     applied = replica.run(audited(create("orders", 2), "made orders"))
     (result,) = applied.results
@@ -70,7 +70,7 @@ def test_a_change_is_recorded_with_it() -> None:
         (op(put_group={"group": "g", "definition": {"topics": ["old"]}}),) * 2,
     ],
 )
-def test_what_is_so_already_leaves_no_record(first: bytes, again: bytes) -> None:
+def test_an_operation_that_changes_nothing_leaves_no_record(first: bytes, again: bytes) -> None:
     replica = Replica()
     replica.topic("old")
     assert not replica.run(audited(first, "first")).results[0].HasField("error")
@@ -105,7 +105,7 @@ def test_the_trail_outlives_its_own_topic() -> None:
     assert trail(replica) == ["deleted the trail"]
 
 
-def test_a_topic_that_users_made_takes_it_whatever_its_limits() -> None:
+def test_a_user_made_audit_topic_takes_records_despite_its_limits() -> None:
     replica = Replica()
     replica.topic(
         AUDIT_TOPIC, 3, max_record_bytes=1, retention_ms=1, retention_bytes=1, idempotency_ttl_ms=1000
@@ -127,7 +127,7 @@ def test_there_is_always_room_for_the_topic() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 10_000, (64 << 10) + 1])
-def test_without_a_whole_record_nothing_is_done(length: int) -> None:
+def test_a_malformed_audit_record_refuses_the_change(length: int) -> None:
     replica = Replica()
     wrapped = log_pb2.AuditedOp(
         op=log_pb2.Op(create_topic=log_pb2.CreateTopicOp(name="t")), batch_length=length
@@ -137,20 +137,20 @@ def test_without_a_whole_record_nothing_is_done(length: int) -> None:
     assert topics.find(replica.w, "t") is None
 
 
-def test_what_was_done_outside_of_the_state_is_recorded() -> None:
+def test_a_change_outside_the_state_machine_is_recorded() -> None:
     replica = Replica()
     for what in ("added n4", "removed n1"):
         replica.do(encode_audited(None, encode_batch([what.encode()]), WHEN))
     assert trail(replica) == ["added n4", "removed n1"]
 
 
-def test_no_record_of_a_record() -> None:
+def test_nested_and_empty_audited_operations_are_refused() -> None:
     replica = Replica()
     assert replica.refused(audited(audited(create("t"))))[0] == "INVALID_ARGUMENT"
     assert replica.refused(audited(op()))[0] == "INVALID_ARGUMENT"
 
 
-def test_below_its_level_nothing_is_done() -> None:
+def test_an_audited_operation_is_refused_below_its_feature_level() -> None:
     replica = Replica(level=2)
     assert replica.refused(audited(create("t")))[0] == "INVALID_ARGUMENT"
 

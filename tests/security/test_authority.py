@@ -102,7 +102,7 @@ def test_a_renewed_certificate_keeps_key_names_and_usages(authority: Authority) 
     assert set(usages) == {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
 
 
-def test_what_a_renewed_authority_has_signed_goes_on_to_count(tmp_path: Path) -> None:
+def test_old_and_new_certificates_trust_each_other_after_the_authority_is_renewed(tmp_path: Path) -> None:
     old = Authority.create(ends=NOW + timedelta(days=1))
     broker = old.issue_broker("n1").write(tmp_path / "n1")
     renewed = Authority.load(old.renewed().cert, old.key)
@@ -167,7 +167,7 @@ def test_hosts(text: str, name: x509.GeneralName) -> None:
         ("a.*.b", "not a host name or an IP"),
     ],
 )
-def test_what_is_no_host(text: str, why: str) -> None:
+def test_an_invalid_host_is_refused(text: str, why: str) -> None:
     with pytest.raises(InvalidArgumentError, match=why):
         to_name(text)
 
@@ -189,7 +189,7 @@ def test_names_of_clients(authority: Authority, name: str, why: str) -> None:
         authority.issue_client(name)
 
 
-def test_an_authority_whose_key_is_anothers() -> None:
+def test_an_authority_with_a_mismatched_key_is_refused() -> None:
     with pytest.raises(ConfigurationError, match="does not belong"):
         Authority.load(Authority.create().cert, Authority.create().key)
     with pytest.raises(ConfigurationError, match="cannot be read"):

@@ -129,7 +129,7 @@ async def test_new_keys_are_looked_for_now_and_then(accounts: Accounts) -> None:
     assert accounts.asked == 2
 
 
-async def test_a_key_that_the_issuer_was_asked_for_in_vain_is_refused(accounts):
+async def test_an_unknown_signing_key_is_refused_after_one_fetch(accounts):
     issuer, stranger = Issuer(AUTH, Clock(), accounts.fetch), Accounts()
     stranger.secrets["x"] = stranger.secrets["a"]
     for _ in range(3):
@@ -138,7 +138,7 @@ async def test_a_key_that_the_issuer_was_asked_for_in_vain_is_refused(accounts):
     assert accounts.asked == 1
 
 
-async def test_an_issuer_that_does_not_say_what_is_verified_is_named_once(accounts, caplog):
+async def test_an_issuer_without_the_email_verified_claim_is_logged_once(accounts, caplog):
     issuer = Issuer(AUTH, Clock(), accounts.fetch)
     for verified in (True, "true"):
         await issuer.identify(accounts.sign(email_verified=verified))
@@ -203,7 +203,7 @@ async def test_a_slow_issuer_holds_up_no_known_key_and_no_caller_cancels_the_fet
     assert accounts.asked == 2
 
 
-async def test_the_issuer_is_told_who_asks(accounts):
+async def test_requests_to_the_issuer_carry_a_user_agent(accounts):
     agents = []
 
     class Refusing(BaseHTTPRequestHandler):

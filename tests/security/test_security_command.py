@@ -95,7 +95,7 @@ def test_renewed_certificates_keep_their_keys(made: Path) -> None:
     assert [name for name in old if new[name] != old[name]] == ["tls.crt"]
 
 
-def test_an_authority_lives_as_long_as_what_it_signs(
+def test_an_authority_is_renewed_to_outlive_its_certificates(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory = CertificateDirectory.create(tmp_path, {"n1": []}, ["admin"])
@@ -112,7 +112,7 @@ def test_an_authority_lives_as_long_as_what_it_signs(
     assert len({file.read_bytes() for file in tmp_path.rglob("ca.crt")}) == 1
 
 
-def test_show_says_what_is_wrong(made: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_names_the_problem_of_each_certificate(made: Path, capsys: pytest.CaptureFixture[str]) -> None:
     now, day = datetime.now(UTC), timedelta(days=1)
     authority = CertificateDirectory(made).authority()
     clients = made / "clients"
@@ -151,7 +151,9 @@ def test_show_takes_files_of_others(made: Path, capsys: pytest.CaptureFixture[st
         assert words in capsys.readouterr().err
 
 
-def test_if_not_exists_makes_only_what_is_missing(made: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_if_not_exists_creates_only_missing_certificates(
+    made: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     authority = CertificateDirectory(made).authority()
     old = authority.issue_client("old", ends=datetime.now(UTC) + timedelta(days=9)).write(
         made / "clients/old"

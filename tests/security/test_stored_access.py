@@ -40,7 +40,7 @@ def test_grants_come_and_go() -> None:
     assert shown(replica) == ["a publish b", "billing consume topic:orders.eu", "zoe manage *"]
 
 
-def test_what_is_so_already_changes_nothing() -> None:
+def test_a_repeated_change_has_no_effect() -> None:
     replica = Replica()
     assert replica.run(allow("a publish b"), token("a")).access_changed
     before = replica.dump()
@@ -90,7 +90,7 @@ def test_a_grant_that_makes_no_sense(op: log_pb2.Op, field: str) -> None:
     assert (reason, metadata["field"]) == ("INVALID_ARGUMENT", field)
 
 
-def test_bounds() -> None:
+def test_grants_and_tokens_are_bounded_in_number() -> None:
     replica = Replica(StateLimits(max_grants=3, max_tokens=2, max_grants_per_change=3))
     replica.do(allow("a publish b", "a publish c", "a publish d"))
     assert replica.refused(allow("a publish e")) == ("LIMIT_EXCEEDED", {"limit": "3"})
@@ -169,14 +169,14 @@ def test_a_token_that_makes_no_sense(op: bytes, field: str) -> None:
     assert (reason, metadata["field"]) == ("INVALID_ARGUMENT", field)
 
 
-def test_an_id_is_one_token() -> None:
+def test_a_token_id_cannot_be_reused_for_another_token() -> None:
     replica = Replica()
     replica.do(token("a"))
     assert replica.refused(token("a", identity="shipping"))[0] == "FAILED_PRECONDITION"
     assert replica.refused(token("a", secret_hash=b"x" * 32))[0] == "FAILED_PRECONDITION"
 
 
-def test_what_was_undone_does_not_come_back_by_a_late_try() -> None:
+def test_a_late_retry_does_not_undo_a_newer_change() -> None:
     replica = Replica()
 
     def tried(framed: bytes, expected: int) -> bytes:

@@ -14,7 +14,7 @@ def test_a_token_is_known_by_its_id_and_a_hash() -> None:
     assert tokens.parse(one) == found != tokens.parse(other)
 
 
-def test_what_is_no_whole_token() -> None:
+def test_a_malformed_token_does_not_parse() -> None:
     whole = tokens.make()
     for text in ("", whole[:-1], whole + "a", whole.upper(), " " + whole, whole[4:]):
         assert tokens.parse(text) is None

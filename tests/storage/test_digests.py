@@ -54,7 +54,9 @@ def fill(w: Writer, levels: str) -> list[PartitionState]:
         ("", 0, 0),
     ],
 )
-def test_it_is_worked_out_from_what_is_kept(store: Store, levels: str, trimmed: int, covered: int) -> None:
+def test_the_digest_is_recomputed_from_the_retained_batches(
+    store: Store, levels: str, trimmed: int, covered: int
+) -> None:
     w = store.writer()
     states = fill(w, levels)
     state = partitions.trim(w, 1, 0, trimmed * 2, 100)
@@ -64,7 +66,7 @@ def test_it_is_worked_out_from_what_is_kept(store: Store, levels: str, trimmed: 
     assert digest_before(w, 1, 0, state) == (states[trimmed].digest if known else b"")
 
 
-def test_of_an_empty_partition() -> None:
+def test_the_first_batch_changes_the_empty_digest() -> None:
     assert partitions.next_digest(EMPTY_DIGEST, 1, 0, 1, 0) != EMPTY_DIGEST
 
 

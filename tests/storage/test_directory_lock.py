@@ -118,7 +118,7 @@ def test_a_restore_that_did_not_end_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("starts", [0, 1])
-def test_a_folder_of_somebody_else_survives_whatever_its_name(tmp_path: Path, starts: int) -> None:
+def test_a_foreign_folder_in_the_data_directory_is_never_removed(tmp_path: Path, starts: int) -> None:
     for _ in range(starts):
         start(tmp_path).close()
     theirs = tmp_path / "env-202401" / "pyvenv.cfg"

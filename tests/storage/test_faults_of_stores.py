@@ -46,7 +46,7 @@ def test_a_power_cut_drops_the_open_transaction() -> None:
     assert content(store) == {b"a": b"1", b"b": b"3"}
 
 
-def test_a_power_cut_drops_what_was_shown_and_not_durable() -> None:
+def test_a_power_cut_drops_visible_but_unpersisted_writes() -> None:
     store = MemoryStore()
     commit(store, a=b"1")
     store.writer().put(T, b"a", b"2")
@@ -60,7 +60,7 @@ def test_a_power_cut_drops_what_was_shown_and_not_durable() -> None:
     assert not store.at_risk
 
 
-def test_a_power_cut_drops_what_the_disk_had_not_finished() -> None:
+def test_a_power_cut_drops_unsynced_commits() -> None:
     store = MemoryStore(lose_unsynced=True)
     commit(store, a=b"1")
     store.sync()
@@ -95,7 +95,7 @@ def test_an_installed_snapshot_survives_a_power_cut() -> None:
     assert content(store) == {b"s": b"new", b"t": b"more"}
 
 
-def test_a_full_disk_can_be_acted_out() -> None:
+def test_the_memory_store_can_simulate_a_full_disk() -> None:
     store = MemoryStore(quota_bytes=1000)
     store.disk_free = 10
     assert not store.usage().has_room(11)
@@ -203,7 +203,7 @@ raise SystemExit(7)
 """
 
 
-def test_what_must_be_written_can_be_when_others_have_filled_the_disk(tmp_path: Path) -> None:
+def test_essential_writes_succeed_when_other_files_have_filled_the_disk(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", DISK_TAKEN, str(tmp_path / "data")],
         check=False,

@@ -71,7 +71,7 @@ rows = st.builds(
 
 @pytest.mark.slow
 @given(rows)
-def test_a_retry_comes_back_but_for_what_is_cut(row: retries.RetryRow) -> None:
+def test_a_retry_row_round_trips_except_for_truncated_errors(row: retries.RetryRow) -> None:
     w = MemoryStore().writer()
     flow = flow_keys.flow_key("g", 1, 2)
     retries.write(w, flow, 7, row)
@@ -94,7 +94,7 @@ def test_counts_of_a_retry_stay_within_their_field() -> None:
     assert (found.attempts, found.losses) == (65_535, 65_535)
 
 
-def test_one_group_s_rows_are_not_another_s() -> None:
+def test_rows_of_different_groups_stay_apart() -> None:
     w = MemoryStore().writer()
     for group in ("g", "gg", "h"):
         for partition in (0, 1):
@@ -129,7 +129,7 @@ def test_one_group_s_rows_are_not_another_s() -> None:
     assert flows.count(w) == 6
 
 
-def test_rows_that_say_nothing_are_none() -> None:
+def test_empty_rows_are_deleted() -> None:
     w = MemoryStore().writer()
     flows.write(w, "g", 1, 0, flows.FlowRow(settled_above=1))
     flows.write(w, "g", 1, 0, flows.EMPTY)
@@ -166,7 +166,7 @@ operations = st.lists(
 
 
 @given(operations)
-def test_marks_against_a_dictionary(steps: list[tuple[str, int, int, int]]) -> None:
+def test_marks_agree_with_a_dictionary_model(steps: list[tuple[str, int, int, int]]) -> None:
     w = MemoryStore().writer()
     model: dict[tuple[int, bytes], tuple[int, int]] = {}
     for now, (kind, key, topic, ttl) in enumerate(steps):
@@ -192,7 +192,7 @@ def test_marks_against_a_dictionary(steps: list[tuple[str, int, int, int]]) -> N
         assert marks.count(w) == len(model) == w.count(Table.MARK_AGES)
 
 
-def test_a_group_s_row_grows_with_what_it_is() -> None:
+def test_a_group_row_grows_only_when_the_group_is_defined() -> None:
     w = MemoryStore().writer()
     groups.commit_offset(w, "g", 1, 0, 5)
     assert groups.read(w, "g") == groups.GroupRow(1)
@@ -215,7 +215,7 @@ def test_a_group_s_row_grows_with_what_it_is() -> None:
         (Table.MARKS, bytes(4) + b"d" * 16, lambda w: marks.read(w, 0, b"d" * 16, 0)),
     ],
 )
-def test_a_row_of_another_length_is_said(table: Table, key: bytes, read: Callable[[Writer], object]) -> None:
+def test_a_row_of_the_wrong_length_raises(table: Table, key: bytes, read: Callable[[Writer], object]) -> None:
     w = MemoryStore().writer()
     w.put(table, key, bytes(600))
     with pytest.raises(StorageError, match="length"):

@@ -23,7 +23,7 @@ def reopen(path: Path, cluster: str = "c", node: str = "n1") -> LmdbStore:
     return open_store(path, cluster, node, 64 * MIB, map_size=64 * MIB)
 
 
-def test_what_is_committed_is_there_after_a_restart(tmp_path: Path) -> None:
+def test_commits_survive_a_restart(tmp_path: Path) -> None:
     store = reopen(tmp_path / "new" / "dir")
     w = store.writer()
     w.put(Table.GROUPS, b"k", b"kept")
@@ -121,7 +121,7 @@ def test_the_newest_format_is_that_of_the_latest_level() -> None:
     assert levels.level(levels.LATEST).format_version == identity.NEWEST_FORMAT
 
 
-def test_one_process_at_a_time(tmp_path: Path) -> None:
+def test_a_data_directory_admits_one_process_at_a_time(tmp_path: Path) -> None:
     store = reopen(tmp_path)
     with pytest.raises(DataDirectoryError, match=rf"in use by another broker \(process {os.getpid()}\)"):
         reopen(tmp_path)
@@ -165,7 +165,7 @@ def test_a_damaged_pointer_is_refused(tmp_path: Path, pointer: str) -> None:
     assert (tmp_path / "env-000001" / "data.mdb").exists()
 
 
-def test_what_is_not_in_use_is_removed_at_the_start(tmp_path: Path) -> None:
+def test_stale_environments_are_removed_at_the_start(tmp_path: Path) -> None:
     reopen(tmp_path).close()
     stale = tmp_path / "env-000009"
     stale.mkdir()
@@ -176,7 +176,7 @@ def test_what_is_not_in_use_is_removed_at_the_start(tmp_path: Path) -> None:
     assert sorted(p.name for p in tmp_path.iterdir()) == ["CURRENT", "LOCK", "env-000001", "mine.txt"]
 
 
-def test_a_directory_that_cannot_be(tmp_path: Path) -> None:
+def test_an_unusable_data_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(DataDirectoryError, match="cannot use the data directory"):
         reopen(tmp_path / "file")

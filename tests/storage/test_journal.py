@@ -10,7 +10,7 @@ from holdfast.storage.journal import EntryKind, JournalRow, RaftMeta
 from holdfast.storage.port import Store, Table
 
 
-def test_a_fresh_store(store: Store) -> None:
+def test_a_fresh_store_has_an_empty_journal(store: Store) -> None:
     with store.read() as r:
         assert journal.read_meta(r) == RaftMeta(0, None, 1, 1, 1, 0, 1)
         assert journal.read(r, 1) is None
@@ -57,7 +57,7 @@ def test_truncate(store: Store) -> None:
 
 
 @pytest.mark.parametrize("index", [4, 2, 1, 0])
-def test_what_is_committed_is_never_truncated(store: Store, index: int) -> None:
+def test_committed_entries_are_never_truncated(store: Store, index: int) -> None:
     w = store.writer()
     for i in range(2, 8):
         journal.append(w, i, 1, 0, b"")

@@ -174,7 +174,7 @@ def test_abort_drops_everything_since_the_commit(store: Store) -> None:
     store.abort()
 
 
-def test_dirty(store: Store) -> None:
+def test_a_store_is_dirty_only_after_a_change(store: Store) -> None:
     assert not store.dirty
     w = store.writer()
     assert not store.dirty
@@ -199,7 +199,7 @@ def test_the_writer_of_a_new_transaction_sees_the_last(store: Store) -> None:
     assert store.writer().get(T, b"a") == b"va"
 
 
-def test_map_full_is_said_and_leaves_the_store_usable(make_store: Callable[..., Store]) -> None:
+def test_a_full_map_raises_and_leaves_the_store_usable(make_store: Callable[..., Store]) -> None:
     store = make_store(map_size=2 << 20)
     fill(store, b"kept")
     w = store.writer()
@@ -241,7 +241,7 @@ def test_usage_counts_freed_pages_as_room(store: Store) -> None:
     assert not freed.has_room(65 << 20)
 
 
-def test_room() -> None:
+def test_room_is_bounded_by_quota_and_free_disk_space() -> None:
     assert Usage(used=10, quota=20, disk_free=100).has_room(10)
     assert not Usage(used=10, quota=20, disk_free=100).has_room(11)
     assert not Usage(used=10, quota=1000, disk_free=5).has_room(11)
@@ -253,7 +253,7 @@ def test_room() -> None:
     assert Usage(used=50, quota=50, disk_free=500).room(20) == -20
 
 
-def test_readers_that_are_over_hold_nothing(store: Store) -> None:
+def test_finished_readers_free_their_lmdb_slots(store: Store) -> None:
     """LMDB has a bounded table of readers, and coroutines keep what they once read with."""
     fill(store, b"a")
     kept = []
@@ -263,7 +263,7 @@ def test_readers_that_are_over_hold_nothing(store: Store) -> None:
         kept.append(r)
 
 
-def test_closed(store: Store) -> None:
+def test_a_closed_store_refuses_new_reads_and_writes(store: Store) -> None:
     fill(store, b"a")
     store.writer().put(T, b"b", b"lost")
     with store.read() as r:

@@ -39,7 +39,7 @@ def test_topics(store: Store) -> None:
     assert topics.take_id(w) == 3  # ids do not come back
 
 
-def test_a_topic_name_is_one_topic(store: Store) -> None:
+def test_topic_names_and_ids_map_one_to_one(store: Store) -> None:
     w = store.writer()
     topics.write(w, topic(1, "a"))
     with pytest.raises(StorageError, match="belongs to topic 1"):
@@ -66,7 +66,7 @@ def test_producers_keep_the_last_eight(store: Store) -> None:
     assert producers.count(w) == 2
 
 
-def test_expiry_is_bounded_and_gets_round(store: Store) -> None:
+def test_producer_expiry_is_bounded_and_wraps_around(store: Store) -> None:
     w = store.writer()
     for i in range(10):
         producers.write(w, 1, 0, i, ProducerRow(0, 0, i))
@@ -114,7 +114,7 @@ def test_group_offsets(store: Store) -> None:
     assert groups.committed(w, "x" * 600, 1, 0) is None
 
 
-def test_a_topic_s_deletion_goes_on_where_it_stopped(store: Store) -> None:
+def test_a_topics_deletion_resumes_at_its_cursor(store: Store) -> None:
     """With ten thousand groups each step would look at all those again that are done."""
     w = store.writer()
     for n in range(20):

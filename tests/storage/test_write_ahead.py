@@ -50,7 +50,7 @@ def content(store: LmdbStore) -> dict[bytes, bytes]:
         return dict(reader.scan(T))
 
 
-def test_it_is_durable_and_shown_without_a_commit(store: LmdbStore, tmp_path: Path) -> None:
+def test_persist_makes_writes_durable_and_visible_without_a_commit(store: LmdbStore, tmp_path: Path) -> None:
     store.writer().put(T, b"a", b"1")
     store.commit()
     store.writer().put(T, b"b", b"2")
@@ -88,7 +88,7 @@ def test_records_follow_one_another_and_end_with_a_commit(store: LmdbStore, tmp_
     again.close()
 
 
-def test_a_record_that_was_cut_short_is_none(store: LmdbStore, tmp_path: Path) -> None:
+def test_a_torn_last_record_is_dropped(store: LmdbStore, tmp_path: Path) -> None:
     for key in (b"first", b"second"):
         store.writer().put(T, key, b"v" * 100)
         store.persist()
@@ -105,7 +105,7 @@ def test_a_record_that_was_cut_short_is_none(store: LmdbStore, tmp_path: Path) -
         after.close()
 
 
-def test_a_damaged_record_that_others_follow_is_no_torn_one(store: LmdbStore, tmp_path: Path) -> None:
+def test_a_damaged_record_in_the_middle_of_the_log_is_refused(store: LmdbStore, tmp_path: Path) -> None:
     """It was acknowledged, and so were those behind it: to go on without them would be to lose them."""
     for number in range(4):
         store.writer().put(T, b"k%d" % number, b"v%d" % number * 50)
@@ -122,7 +122,7 @@ def test_a_damaged_record_that_others_follow_is_no_torn_one(store: LmdbStore, tm
             opened(copy)
 
 
-def test_what_others_commit_to_the_file_ends_no_epoch(store: LmdbStore, tmp_path: Path) -> None:
+def test_a_commit_by_another_program_does_not_invalidate_the_log(store: LmdbStore, tmp_path: Path) -> None:
     """A newer program adds its tables before it looks at the log."""
     store.writer().put(T, b"k", b"v")
     store.persist()
@@ -188,7 +188,7 @@ def test_the_number_of_commits_is_checked(store: LmdbStore, tmp_path: Path) -> N
         opened(copy)
 
 
-def test_what_is_too_much_for_it_is_committed(store: LmdbStore) -> None:
+def test_changes_too_large_for_the_log_are_committed(store: LmdbStore) -> None:
     side = store._side
     store.writer().put(T, b"large", b"v" * AHEAD_CHANGES)
     store.show()
@@ -206,7 +206,7 @@ def test_what_is_too_much_for_it_is_committed(store: LmdbStore) -> None:
     assert set(content(store)) == {b"large", b"k"}
 
 
-def test_a_dropped_transaction_loses_only_what_was_not_durable(store: LmdbStore, tmp_path: Path) -> None:
+def test_an_abort_loses_only_unpersisted_writes(store: LmdbStore, tmp_path: Path) -> None:
     store.writer().put(T, b"kept", b"1")
     store.persist()
     store.writer().put(T, b"dropped", b"2")
@@ -226,7 +226,7 @@ def test_a_dropped_transaction_loses_only_what_was_not_durable(store: LmdbStore,
     assert set(content(store)) == {b"kept", b"next"}
 
 
-def test_closing_keeps_it(tmp_path: Path) -> None:
+def test_persisted_writes_survive_a_close(tmp_path: Path) -> None:
     store = opened(tmp_path / "env")
     store.writer().put(T, b"k", b"v")
     store.persist()
@@ -261,7 +261,7 @@ def test_an_installed_snapshot_is_written_ahead_too(tmp_path: Path) -> None:
     store.close()
 
 
-def test_without_room_for_it_everything_is_committed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_persist_commits_when_the_log_has_no_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(self: WriteAhead, epoch: int) -> None:
         raise StorageFullError("no room")
 
@@ -306,7 +306,9 @@ class FullDisk:
         raise error
 
 
-def test_a_full_disk_is_named_with_what_helps(store: LmdbStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_for_a_full_disk_says_how_to_recover(
+    store: LmdbStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """To start again, as after other faults, would end in the same way."""
     store.writer().put(T, b"k", b"v")
     writer = store._side.opened
@@ -315,7 +317,9 @@ def test_a_full_disk_is_named_with_what_helps(store: LmdbStore, monkeypatch: pyt
         store.commit()
 
 
-def test_a_full_disk_is_named_by_the_log_ahead(store: LmdbStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_during_a_log_flush_is_reported(
+    store: LmdbStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def full(fd: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -401,7 +405,7 @@ TestModel = Model.TestCase
 TestModel.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)
 
 
-def test_what_an_ended_process_left_is_made_durable_first(
+def test_opening_syncs_the_files_that_an_earlier_process_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It may have ended between laying the file out and syncing it, or its place in the folder."""

@@ -24,7 +24,7 @@ def test_timers_are_called_in_order_and_once() -> None:
     assert (called, clock.time(), clock.due()) == (["a", "b", "c"], 5, math.inf)
 
 
-def test_the_date_goes_by_it() -> None:
+def test_the_date_follows_the_virtual_clock() -> None:
     start = datetime(2030, 1, 1, tzinfo=UTC)
     clock = VirtualClock(start)
     clock.move(90.5)
@@ -32,7 +32,7 @@ def test_the_date_goes_by_it() -> None:
     assert clock.wall_us() == int(clock.now().timestamp() * 1e6)
 
 
-async def test_sleepers_wake_when_it_is_time() -> None:
+async def test_sleepers_wake_at_their_virtual_time() -> None:
     clock = VirtualClock()
     first = asyncio.create_task(clock.sleep(1))
     second = asyncio.create_task(clock.sleep(2))

@@ -49,7 +49,7 @@ async def test_the_clients_background_reconnects_work_without_a_network() -> Non
         assert endpoint.reached
 
 
-async def test_a_topic_that_nobody_created_fails_as_in_production() -> None:
+async def test_a_missing_topic_fails_as_in_production() -> None:
     bus = holdfast.connect("broker.invalid:7450")
 
     @bus.subscriber("in", group="g", retry=Retry(attempts=2, initial=60, jitter=0), dead_letter="dead")
@@ -66,7 +66,7 @@ async def test_a_topic_that_nobody_created_fails_as_in_production() -> None:
         assert [text.partition(":")[0] for _, text in letter.errors] == ["UnknownTopicError"] * 2
 
 
-async def test_only_what_production_accepts() -> None:
+async def test_the_test_bus_refuses_the_same_publishes_as_production() -> None:
     async with TestBus(shop.bus) as test:
         bus = shop.bus
         await bus.create_topic("small", max_record_bytes=10)
@@ -160,7 +160,7 @@ async def test_a_program_without_handlers() -> None:
         await test.settle()
 
 
-async def test_time_is_that_of_the_test() -> None:
+async def test_timestamps_follow_the_virtual_clock() -> None:
     began = time.monotonic()
     async with TestBus(shop.bus) as test:
         await shop.prepare()
@@ -186,7 +186,7 @@ async def test_a_wrong_client() -> None:
         TestBus("broker.invalid:7450")  # type: ignore[arg-type]
 
 
-async def test_retention_goes_by_virtual_time() -> None:
+async def test_retention_follows_virtual_time() -> None:
     bus = holdfast.connect("broker.invalid:7450")
     async with TestBus(bus) as test:
         await bus.create_topic("brief", retention_ms=3_600_000)

@@ -172,7 +172,7 @@ def test_a_handler_that_calls_settle_fails_and_does_not_hang(bus):
         assert "only the test can call settle" in test.dead_letters("dead")[0].errors[-1][1]
 
 
-async def test_a_client_of_the_other_kind_is_told_which_block_to_write(bus):
+async def test_the_wrong_kind_of_with_block_raises_an_error_that_names_the_right_one(bus):
     with pytest.raises(InvalidArgumentError, match="without async"):
         await TestBus(bus).__aenter__()
     with pytest.raises(InvalidArgumentError, match="async with"), TestBus(holdfast.connect("a.invalid:1")):

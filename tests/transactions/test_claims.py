@@ -64,7 +64,7 @@ def decide(world: World, claim: Claim, error: HoldfastError | None) -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_committed_records_are_settled_once_for_all(ordering: int) -> None:
+def test_committed_records_stay_settled_under_a_new_leader(ordering: int) -> None:
     world, a = one(ordering)
     claim = world.leader.claim(consumed(a, A, B))
     flow = claim.settle.flows[0]
@@ -84,7 +84,7 @@ def test_committed_records_are_settled_once_for_all(ordering: int) -> None:
     assert a.seen == [A, B, C], "nothing of it comes again from another leader"
 
 
-def test_the_next_of_a_key_waits_for_the_commit() -> None:
+def test_the_next_record_of_a_key_waits_for_the_commit() -> None:
     world, a = one(KEY, b"k", b"k", b"other")
     assert a.seen == [A, C]
     claim = world.leader.claim(consumed(a, A))
@@ -132,7 +132,7 @@ def test_an_unknown_outcome_is_decided_by_the_log(ordering: int, applied: bool) 
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_one_settled_record_does_not_stand_for_all_of_a_transaction(ordering: int) -> None:
+def test_one_settled_record_does_not_prove_that_a_transaction_committed(ordering: int) -> None:
     world, a = one(ordering)
     claim = world.leader.claim(consumed(a, A, B))
     settle = log_pb2.SettleOp(group=GROUP)
@@ -149,7 +149,7 @@ def test_one_settled_record_does_not_stand_for_all_of_a_transaction(ordering: in
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_fence_says_nothing_of_what_was_proposed_after_it(ordering: int) -> None:
+def test_a_fence_does_not_decide_transactions_proposed_after_it(ordering: int) -> None:
     world, a = one(ordering)
     first, second = (world.leader.claim(consumed(a, place)) for place in (A, B))
     world.leader.decided(first, OutcomeUnknownError("who knows"), world.index)
@@ -168,7 +168,7 @@ def test_a_fence_says_nothing_of_what_was_proposed_after_it(ordering: int) -> No
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_committed_transaction_holds_nothing_once_the_group_is_sought(ordering: int) -> None:
+def test_a_seek_redelivers_the_records_of_a_committed_transaction(ordering: int) -> None:
     world, a = one(ordering)
     claim = world.leader.claim(consumed(a, A))
     assert commit(world, claim) is None
@@ -200,7 +200,7 @@ def test_a_seek_that_fails_a_transaction_leaves_its_key_with_the_member(refused_
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_until_it_is_decided_nothing_else_ends_the_leases(ordering: int) -> None:
+def test_an_undecided_transaction_keeps_its_leases(ordering: int) -> None:
     world = World({"t": 1})
     a, b = joined(world, "a", "b", ordering=ordering)
     world.publish("t", 0, b"k1")
@@ -242,7 +242,7 @@ def test_a_group_is_not_forgotten_under_a_transaction() -> None:
     assert GROUP not in world.leader.groups
 
 
-def test_an_owner_that_comes_later_waits_for_the_transaction_of_the_one_before() -> None:
+def test_a_new_owner_waits_for_the_previous_owners_transaction() -> None:
     world, a = one(PARTITION)
     claim = world.leader.claim(consumed(a, A))
     a.disconnect(orderly=True)
@@ -256,7 +256,7 @@ def test_an_owner_that_comes_later_waits_for_the_transaction_of_the_one_before()
     assert b.seen == [A, B, C]
 
 
-def test_a_partition_that_moves_under_a_transaction_goes_with_all_its_records() -> None:
+def test_a_partition_that_moves_during_a_transaction_redelivers_all_its_records() -> None:
     world = World({"t": 2})
     (a,) = joined(world, "a", ordering=PARTITION)
     for partition in (0, 1):
@@ -277,7 +277,7 @@ def test_a_partition_that_moves_under_a_transaction_goes_with_all_its_records() 
     assert b.seen == [("t", moving, offset) for offset in range(3)]
 
 
-def test_a_record_that_somebody_else_settled_is_learnt_of() -> None:
+def test_the_leader_learns_that_another_transaction_settled_a_record() -> None:
     """By place, through another node: this leader hears of it with the refusal, at the latest."""
     world, a = one(NONE)
     claim = world.leader.claim(consumed(a, A))
@@ -295,7 +295,7 @@ def test_a_record_that_somebody_else_settled_is_learnt_of() -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_what_was_consumed_by_place_is_not_handed_out(ordering: int) -> None:
+def test_a_record_consumed_by_position_is_not_delivered(ordering: int) -> None:
     world = World({"t": 1})
     (a,) = joined(world, "a", ordering=ordering)
     assert a.session is not None
@@ -309,7 +309,7 @@ def test_what_was_consumed_by_place_is_not_handed_out(ordering: int) -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_what_a_member_renounced_is_handed_out_again(ordering: int) -> None:
+def test_a_renounced_claim_is_redelivered(ordering: int) -> None:
     world, a = one(ordering)
     claim = world.leader.claim(consumed(a, A))
     claim.renounced = True
@@ -331,7 +331,7 @@ def test_in_order_nothing_overtakes_a_record_whose_transaction_is_not_decided(se
     assert a.seen == [A, B, C, B, C]
 
 
-def test_all_or_none_of_several_partitions() -> None:
+def test_a_claim_on_several_partitions_is_all_or_nothing() -> None:
     world = World({"t": 2})
     (a,) = joined(world, "a", ordering=NONE)
     for partition in (0, 1):
@@ -353,7 +353,7 @@ def test_all_or_none_of_several_partitions() -> None:
     assert (world.settled(partition=0), world.settled(partition=1)) == ({0}, {0, 1})
 
 
-def test_everything_below_an_offset() -> None:
+def test_a_cumulative_claim_consumes_all_earlier_offsets() -> None:
     world, a = one(PARTITION)
     message = consumed(a, A, base=2, lease=0, runs=[], cumulative=True)
     claim = world.leader.claim(message)
@@ -369,7 +369,7 @@ def test_everything_below_an_offset() -> None:
         other.leader.claim(consumed(b, A, base=2, lease=0, runs=[], cumulative=True))
 
 
-def test_what_no_session_of_the_group_was_handed() -> None:
+def test_a_claim_on_undelivered_records_is_refused() -> None:
     world, a = one(NONE)
     message = consumed(a, A)
     for change in ({"session": "1.99"}, {"group": "other"}):

@@ -140,7 +140,7 @@ async def test_a_record_that_came_again_is_not_used_twice() -> None:
     assert not connection.requests, "whoever overlooks the error has done nothing"
 
 
-async def test_what_is_sent_and_what_comes_back() -> None:
+async def test_a_transaction_sends_its_records_and_returns_their_acks() -> None:
     reader = Reader()
     connection = Scripted(answer(a=[(1, 10, False), (0, 3, True)], b=[(0, 0, False)]))
     async with begin(connection) as tx:
@@ -177,7 +177,7 @@ async def test_what_is_sent_and_what_comes_back() -> None:
     assert [each.offset for each in reader.settled] == [5, 7, 2]
 
 
-async def test_an_exception_does_nothing() -> None:
+async def test_an_exception_in_the_block_commits_nothing() -> None:
     connection = Scripted()
     with pytest.raises(ValueError, match="mine"):  # noqa: PT012
         async with begin(connection) as tx:
@@ -188,7 +188,7 @@ async def test_an_exception_does_nothing() -> None:
         tx.publish("a", b"2")
 
 
-async def test_an_empty_transaction_asks_nobody() -> None:
+async def test_an_empty_transaction_sends_no_request() -> None:
     async with begin(Scripted()) as tx:
         pass
     assert tx.result.acks == ()
@@ -208,7 +208,7 @@ async def test_the_same_transaction_is_tried_again() -> None:
 
 
 @pytest.mark.parametrize("cause", [AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError])
-async def test_refused(cause: type[HoldfastError]) -> None:
+async def test_a_refusal_raises_with_its_cause_and_settles_nothing(cause: type[HoldfastError]) -> None:
     reader = Reader()
     connection = Scripted(cause("somebody else", metadata={"offset": "5"}))
     with pytest.raises(TransactionRefusedError) as caught:
@@ -221,7 +221,7 @@ async def test_refused(cause: type[HoldfastError]) -> None:
         _ = tx.result
 
 
-async def test_what_a_refused_transaction_consumed_is_given_back() -> None:
+async def test_a_refused_transaction_releases_its_consumed_records() -> None:
     """Or its member would have it for ever, and it would never come again."""
     member = Member()
     member.leases = {5: 2, 6: 2}
@@ -235,14 +235,14 @@ async def test_what_a_refused_transaction_consumed_is_given_back() -> None:
     assert member.released == [5, 6]
 
 
-async def test_other_refusals_come_as_they_are() -> None:
+async def test_other_errors_are_raised_unwrapped() -> None:
     connection = Scripted(UnknownTopicError("no topic"))
     with pytest.raises(UnknownTopicError):
         async with begin(connection) as tx:
             tx.publish("a", b"1")
 
 
-async def test_time_that_is_over_leaves_it_open_only_when_it_may_have_been_done() -> None:
+async def test_a_timeout_is_an_unknown_outcome_only_if_a_try_may_have_committed() -> None:
     for errors, kind in (
         ((NoLeaderError("?"),), NoLeaderError),
         ((OutcomeUnknownError("?"),), OutcomeUnknownError),
@@ -289,14 +289,14 @@ async def test_a_session_that_stays_unknown_is_a_refusal(monkeypatch: pytest.Mon
     assert len(connection.requests) > 1
 
 
-async def test_a_record_that_is_lost_at_once_is_refused_without_a_call() -> None:
+async def test_consuming_a_lost_record_is_refused_without_a_request() -> None:
     member = Member()
     with pytest.raises(TransactionRefusedError):
         async with begin(Scripted()) as tx:
             tx.consume(record(member, 5))
 
 
-async def test_a_lost_record_is_asked_for_under_its_old_name_when_it_may_have_been_done() -> None:
+async def test_a_retry_after_an_unknown_outcome_keeps_the_old_lease_of_a_lost_record() -> None:
     """The first try did it, so nothing is leased to the member any more: only the broker can say so."""
     member = Member()
     member.leases = {5: 2}
@@ -309,7 +309,7 @@ async def test_a_lost_record_is_asked_for_under_its_old_name_when_it_may_have_be
 
 
 @pytest.mark.parametrize(("session", "lease"), [("s1", 2), ("s1", 3), ("s2", 2)])
-async def test_what_came_again_of_a_committed_transaction_is_given_back(session: str, lease: int) -> None:
+async def test_redelivered_records_of_a_committed_transaction_are_released(session: str, lease: int) -> None:
     member = Member()
     member.leases = {5: 2, 6: 2}
     done = answer()
@@ -347,7 +347,7 @@ async def test_bad_arguments() -> None:
     assert not tx.open
 
 
-async def test_it_is_done_once() -> None:
+async def test_a_transaction_commits_only_once() -> None:
     tx = begin(Scripted(answer(a=[(0, 0, False)])))
     tx.publish("a", b"v")
     assert (await tx.commit()).acks == tx.result.acks
@@ -355,6 +355,6 @@ async def test_it_is_done_once() -> None:
         await tx.commit()
 
 
-def test_runs() -> None:
+def test_offsets_are_encoded_as_runs() -> None:
     assert runs_of([4]) == (4, [0, 1])
     assert runs_of([4, 5, 8, 9, 10, 20]) == (4, [0, 2, 2, 3, 9, 1])

@@ -359,7 +359,7 @@ def consumed_by(op: log_pb2.TransactOp) -> list[Place]:
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
 @example(seed=92190)  # A transaction fails while its member is disconnected.
-def test_any_run(ordering: int, seed: int) -> None:
+def test_random_runs_keep_the_invariants(ordering: int, seed: int) -> None:
     model = Transacting(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
         model.turn()
@@ -370,7 +370,7 @@ def test_any_run(ordering: int, seed: int) -> None:
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
-def test_any_run_with_seeks(ordering: int, seed: int) -> None:
+def test_random_runs_with_seeks_keep_the_invariants(ordering: int, seed: int) -> None:
     model = Transacting(seed, ordering, seeks=True)
     for _ in range(model.draw.randint(20, 250)):
         model.turn()

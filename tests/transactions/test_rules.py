@@ -60,7 +60,7 @@ def settled(replica: Replica, partition: int = 0, group: str = "g", topic: int =
     ]
 
 
-def test_everything_at_once(replica: Replica) -> None:
+def test_a_transaction_appends_and_consumes_atomically(replica: Replica) -> None:
     result = replica.do(
         transaction(
             1,
@@ -75,7 +75,7 @@ def test_everything_at_once(replica: Replica) -> None:
     assert cursors.marks_of(replica.w, TRANSACTIONS) == 1
 
 
-def test_what_is_appended_is_touched_and_counted(replica: Replica) -> None:
+def test_appends_mark_their_partitions_and_count_their_references(replica: Replica) -> None:
     applied = replica.run(transaction(1, [(2, {0: [b"x"], 1: [b"z"]})], [("g", {(1, 0): {0}})]))
     assert applied.touched == {(2, 0), (2, 1)}
     refs = sum(each.batches for _, each in references.scan(replica.w))
@@ -172,7 +172,7 @@ BAD: list[tuple[Callable[[log_pb2.TransactOp], None], bytes, str]] = [
 
 
 @pytest.mark.parametrize(("change", "blob", "reason"), BAD)
-def test_refused_whole(
+def test_an_invalid_part_refuses_the_whole_transaction(
     replica: Replica, change: Callable[[log_pb2.TransactOp], None], blob: bytes, reason: str
 ) -> None:
     assert replica.refused(raw(change, blob))[0] == reason
@@ -201,7 +201,7 @@ def test_two_groups_in_one_transaction_are_all_or_nothing(replica: Replica) -> N
     assert (floor(replica), floor(replica, group="h")) == (1, 4)
 
 
-def test_an_owner_s_fence(replica: Replica) -> None:
+def test_a_transaction_needs_the_owners_current_fence(replica: Replica) -> None:
     flows.write(replica.w, "g", 1, 0, FlowRow(fence=8, owner="m"))
     op = {"consume": [("g", {(1, 0): {0}})]}
     reason, facts = replica.refused(transaction(1, fences={("g", 1, 0): 7}, **op))  # type: ignore[arg-type]
@@ -211,7 +211,7 @@ def test_an_owner_s_fence(replica: Replica) -> None:
     assert (row.fence, row.owner) == (8, "m")
 
 
-def test_what_is_trimmed_holds_no_floor(replica: Replica) -> None:
+def test_trimmed_records_do_not_hold_back_the_floor(replica: Replica) -> None:
     replica.do(append(1, [(0, 10)]))
     replica.do(trim(1, 0, 10))
     replica.do(transaction(1, consume=[("g", {(1, 0): {12}})]))
@@ -223,7 +223,7 @@ def test_what_is_trimmed_holds_no_floor(replica: Replica) -> None:
     assert (floor(replica), settled(replica)) == (21, [])
 
 
-def test_what_a_transaction_appends_it_does_not_consume(replica: Replica) -> None:
+def test_a_transaction_cannot_consume_its_own_appends(replica: Replica) -> None:
     op = transaction(1, [(1, {0: [b"x"]})], [("g", {(1, 0): {10}})])
     assert replica.refused(op)[0] == "OFFSET_OUT_OF_RANGE"
 
@@ -231,7 +231,7 @@ def test_what_a_transaction_appends_it_does_not_consume(replica: Replica) -> Non
 # -- repeats -------------------------------------------------------------------
 
 
-def test_a_repeat_is_answered_for_as_long_as_was_asked(replica: Replica) -> None:
+def test_a_repeat_is_recognised_until_keep_ms_ends(replica: Replica) -> None:
     op = transaction(1, [(2, {0: [b"x"]})], [("g", {(1, 0): {0}})], keep_ms=1_000)
     first = replica.do(op)
     replica.time_us += 997_000
@@ -258,7 +258,7 @@ def test_a_repeat_within_one_entry(replica: Replica) -> None:
     assert state.next_offset == 1
 
 
-def test_a_transaction_that_only_consumes_is_known_too(replica: Replica) -> None:
+def test_the_repeat_of_a_transaction_that_only_consumes_is_recognised(replica: Replica) -> None:
     op = transaction(1, consume=[("g", {(1, 0): {0}})])
     assert replica.do(op).HasField("transact")
     assert replica.do(op).transact.repeated_call
@@ -278,7 +278,7 @@ def test_transactions_remembered_are_bounded() -> None:
 # -- idempotency keys ----------------------------------------------------------
 
 
-def test_known_keys_refuse_all_and_are_named_through_all_batches(replica: Replica) -> None:
+def test_duplicate_keys_refuse_the_transaction_and_are_listed_for_all_batches(replica: Replica) -> None:
     known = {b"x": b"k" * 16, b"y": b"l" * 16}
     replica.do(transaction(1, [(2, {0: [b"x", b"y"]})], marks=known))
     op = transaction(
@@ -297,7 +297,7 @@ def test_known_keys_refuse_all_and_are_named_through_all_batches(replica: Replic
 # -- bounds --------------------------------------------------------------------
 
 
-def test_bounds() -> None:
+def test_a_transaction_over_a_size_limit_is_refused() -> None:
     limits = StateLimits(max_transaction_bytes=100, max_batches_per_append=2, max_settle_runs=3)
     replica = prepared(Replica(limits))
     reason, facts = replica.refused(transaction(1, [(2, {0: [b"x" * 101]})]))
@@ -314,7 +314,7 @@ def test_bounds() -> None:
     replica.do(transaction(1, [(1, {0: [b"x"]}), (2, {0: [b"x"]})], [("g", {(1, 0): {0, 2}, (1, 1): {1}})]))
 
 
-def test_how_far_ahead_of_the_first_open_record_others_may_be_settled() -> None:
+def test_consuming_too_far_ahead_of_the_floor_is_refused() -> None:
     replica = prepared(Replica(StateLimits(max_settled_ahead=5)))
     assert replica.refused(transaction(1, consume=[("g", {(1, 0): {5}})]))[0] == "LIMIT_EXCEEDED"
     replica.do(transaction(1, consume=[("g", {(1, 0): {4}})]))
@@ -399,7 +399,7 @@ def test_a_crash_at_any_write_leaves_nothing_of_it(replica: Replica) -> None:
     assert replica.dump() == whole.dump()
 
 
-def test_who_coordinates_a_defined_group_hears_of_what_nobody_was_leased(replica: Replica) -> None:
+def test_consuming_unleased_records_marks_a_defined_group_as_changed(replica: Replica) -> None:
     definition = bus_pb2.GroupDefinition(topics=["a"])
     put = log_pb2.PutGroupOp(group="defined", definition=definition)
     replica.do(encode_op(log_pb2.Op(put_group=put)))
@@ -417,7 +417,7 @@ def test_who_coordinates_a_defined_group_hears_of_what_nobody_was_leased(replica
         assert applied.groups_changed == told
 
 
-def test_a_hidden_group_goes_with_its_topic(replica: Replica) -> None:
+def test_a_hidden_group_is_deleted_with_its_topic(replica: Replica) -> None:
     """Or topics of dead letters that come and go would fill the bound of groups."""
     replica.do(transaction(1, consume=[("_dead/a", {(1, 0): {1, 3}, (1, 1): {0}}), ("g", {(1, 0): {0}})]))
     replica.do(delete("a"))

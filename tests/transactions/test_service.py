@@ -228,7 +228,7 @@ async def test_consumption_by_place_is_all_or_nothing(node: Node) -> None:
     assert [event.reason for event in node.events] == ["", "", "ALREADY_SETTLED", ""]
 
 
-async def test_a_repeat_is_given_the_first_answer(node: Node) -> None:
+async def test_a_repeated_transaction_gets_the_first_answer(node: Node) -> None:
     request: dict[str, Any] = {
         "transaction_id": b"r" * 16,
         "appends": [plain("t", record(b"a"), record(b"b", b"k"), record(b"c"))],
@@ -255,7 +255,7 @@ async def test_owned_partitions_need_their_fence(node: Node) -> None:
     assert node.floor(node.partition) == 1
 
 
-async def test_a_seek_fences_out_what_was_on_its_way(node: Node) -> None:
+async def test_a_seek_fences_a_transaction_in_flight(node: Node) -> None:
     """The flow has no owner, yet its fence moves between the look at it and the entry."""
     writer = node.engine.store.writer()
     flows.write(writer, GROUP, node.topic_id, node.partition, FlowRow(fence=9))
@@ -268,7 +268,7 @@ async def test_a_seek_fences_out_what_was_on_its_way(node: Node) -> None:
     assert (await task)[0] == "FENCED"
 
 
-async def test_sessions_are_asked_and_told(node: Node) -> None:
+async def test_a_claim_is_checked_with_its_session_and_gets_the_outcome(node: Node) -> None:
     assert (await node.refused(consume=[session(0, slot=node.partition)]))[0] == "NOT_DELIVERED"
     node.shared.groups = sessions = Sessions(node.topic_id)
     await node.transact(appends=[plain("t", record(b"out"))], consume=[session(0, 1, slot=node.partition)])
@@ -303,7 +303,7 @@ async def test_a_repeat_is_answered_when_a_topic_is_gone_by_then(node: Node) -> 
     assert (await node.refused(**request | {"transaction_id": b"n" * 16}))[0] == "UNKNOWN_TOPIC"
 
 
-async def test_what_a_repeat_could_claim_is_not_settled_by_it(node: Node) -> None:
+async def test_a_repeated_transaction_renounces_its_new_claim(node: Node) -> None:
     """The first call did that, and somebody has set the group's position since."""
     node.shared.groups = sessions = Sessions(node.topic_id)
     request = {"transaction_id": b"r" * 16, "consume": [session(0, slot=node.partition)]}
@@ -315,7 +315,7 @@ async def test_what_a_repeat_could_claim_is_not_settled_by_it(node: Node) -> Non
     assert again.renounced
 
 
-async def test_a_caller_that_goes_away_leaves_its_claim_open(node: Node) -> None:
+async def test_a_cancelled_call_ends_its_claim_with_an_unknown_outcome(node: Node) -> None:
     node.shared.groups = sessions = Sessions(node.topic_id)
     node.engine.hold = True
     task = asyncio.create_task(node.transact(consume=[session(0, slot=node.partition)]))
@@ -328,7 +328,7 @@ async def test_a_caller_that_goes_away_leaves_its_claim_open(node: Node) -> None
     node.engine.release()
 
 
-async def test_a_session_that_is_gone_is_told_what_was_done(node: Node) -> None:
+async def test_a_repeat_gets_the_first_answer_although_its_session_is_gone(node: Node) -> None:
     """The answer was lost with the leader: its sessions are not known to the next one."""
     node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {
@@ -345,7 +345,7 @@ async def test_a_session_that_is_gone_is_told_what_was_done(node: Node) -> None:
     assert (await node.refused(**request))[0] == "FENCED"
 
 
-async def test_one_that_nobody_waits_for_is_decided_before_its_repeat_is_refused(node: Node) -> None:
+async def test_a_repeat_waits_for_an_abandoned_transaction_to_be_decided(node: Node) -> None:
     """Who passed it on is gone, and it is in the log of a leader that cannot commit at the moment."""
     node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {
@@ -369,7 +369,7 @@ async def test_one_that_nobody_waits_for_is_decided_before_its_repeat_is_refused
     assert node.floor(node.partition) == 1
 
 
-async def test_one_that_is_under_way_is_not_refused(node: Node) -> None:
+async def test_a_repeat_of_a_transaction_in_flight_gets_an_unknown_outcome(node: Node) -> None:
     node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {"transaction_id": b"r" * 16, "consume": [session(0, slot=node.partition)]}
     node.engine.hold = True
@@ -418,7 +418,7 @@ async def test_only_repeats_are_answered_without_an_entry(node: Node) -> None:
     assert node.engine.index == before + 1, "the one that was refused"
 
 
-async def test_bounds(node: Node) -> None:
+async def test_a_transaction_over_a_size_limit_is_refused_before_it_is_proposed(node: Node) -> None:
     node.service._state = StateLimits(max_transaction_bytes=1000, max_batches_per_append=2, max_settle_runs=3)
     reason, facts = await node.refused(appends=[plain("t", record(b"x" * 1001))])
     assert (reason, facts["limit"]) == ("TRANSACTION_TOO_LARGE", "1000")
@@ -432,7 +432,7 @@ async def test_bounds(node: Node) -> None:
     await node.transact(consume=[places(0, 2, 4, partition=node.partition)])
 
 
-async def test_one_of_more_than_a_topic_s_records_is_too_large_as_a_transaction(node: Node) -> None:
+async def test_an_oversized_append_is_refused_as_a_too_large_transaction(node: Node) -> None:
     """Not as a request of one publish, whose bound is the same."""
     records = [record(b"x" * (1 << 20 >> 1)) for _ in range(33)]
     reason, facts = await node.refused(appends=[plain("t", *records)])
@@ -474,7 +474,7 @@ async def test_bad_input(node: Node, request_: dict[str, Any], reason: str, fiel
     assert node.proposed == 0
 
 
-async def test_what_the_log_alone_can_refuse(node: Node) -> None:
+async def test_the_state_machine_refuses_unknown_groups_partitions_and_offsets(node: Node) -> None:
     nobody = places(0, partition=0)
     nobody.group = "nobody"
     for consumed, reason in (

@@ -32,12 +32,12 @@ def _found(*seeds: int) -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_transactions_promise_holds(seed: int) -> None:
+def test_transactions_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
 @pytest.mark.slow
-def test_transactions_are_made_refused_and_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_seeds_cover_committed_refused_and_repeated_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
     """A run that asks nothing of them would pass as well."""
     outcomes: Counter[str] = Counter()
     calls: Counter[str] = Counter()
@@ -69,12 +69,14 @@ def test_transactions_are_made_refused_and_asked_for_again(monkeypatch: pytest.M
 
 
 @pytest.mark.slow
-def test_a_run_with_transactors_is_the_same_again() -> None:
+def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(_plan(7)).trace == run(_plan(7)).trace
 
 
 @pytest.mark.slow
-def test_records_that_only_the_broker_counts_as_leased_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checker_finds_records_that_only_the_broker_counts_as_leased(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Behind one that its member gave back, not knowing that its transaction had settled it."""
     monkeypatch.setattr(OrderedFlow, "nack", Flow.nack)
     assert "worker-stuck" in _found(12, 15, 18, 30)

@@ -56,7 +56,7 @@ def settings_of(topic):
 
 
 @pytest.mark.parametrize("name", SETTINGS)
-def test_change_topic_changes_only_what_is_named(bus, name):
+def test_change_topic_changes_only_the_named_settings(bus, name):
     bus.create_topic(name, **SETTINGS)
     assert settings_of(bus.change_topic(name, **{name: DEFAULTS[name]})) == SETTINGS | {name: DEFAULTS[name]}
     assert settings_of(bus.change_topic(name, **{name: SETTINGS[name]})) == SETTINGS
@@ -70,7 +70,7 @@ async def test_changes_at_the_same_time_do_not_undo_each_other(endpoint):
         assert settings_of(await client.topic("raced")) == SETTINGS
 
 
-def test_update_topic_warns_only_of_what_it_clears_unasked(bus, caplog):
+def test_update_topic_warns_only_of_settings_that_it_clears_implicitly(bus, caplog):
     bus.create_topic("replaced", retention_ms=5000, retention_bytes=7000, priority="critical")
     with caplog.at_level(logging.WARNING, "holdfast"):
         assert settings_of(bus.update_topic("replaced", retention_bytes=0)) == DEFAULTS
@@ -86,7 +86,7 @@ def test_the_error_about_idempotency_keys_recommends_change_topic(bus):
         bus.publish("keyless", b"x", idempotency_key="k")
 
 
-def test_commands_that_replace_a_list_say_what_they_drop(bus, command):
+def test_commands_that_replace_a_list_name_the_dropped_items(bus, command):
     command("topic create listed --backlog a=10 --backlog b=10")
     assert "removed the backlog limit of group a" in command("topic update listed --backlog b=20")
     assert command("topic update listed --retention 1d") == ""

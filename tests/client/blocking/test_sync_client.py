@@ -43,7 +43,7 @@ def cluster() -> Iterator[FakeCluster]:
     thread.join()
 
 
-def test_the_whole_of_it(cluster: FakeCluster) -> None:
+def test_publish_replay_and_subscribe_work_end_to_end(cluster: FakeCluster) -> None:
     with holdfast.connect_sync(cluster.endpoints) as bus:
         bus.create_topic("t", partitions=1)
         assert bus.publish("t", b"0", "k", headers={"a": "b"}, timestamp=7) == holdfast.Ack("t", 0, 0)
@@ -64,7 +64,7 @@ def test_the_whole_of_it(cluster: FakeCluster) -> None:
         assert list(bus.statuses()) == cluster.endpoints
 
 
-def test_who_breaks_off_goes_on_where_it_was(cluster: FakeCluster) -> None:
+def test_iteration_resumes_at_the_next_record_after_a_break_statement(cluster: FakeCluster) -> None:
     with holdfast.connect_sync(cluster.endpoints) as bus:
         bus.create_topic("t", partitions=1)
         bus.publish_many("t", [b""] * 30)
@@ -79,7 +79,7 @@ def test_who_breaks_off_goes_on_where_it_was(cluster: FakeCluster) -> None:
         assert seen == list(range(30))
 
 
-def test_what_is_delivered_again_is_not_begun_twice(cluster: FakeCluster) -> None:
+def test_a_redelivered_record_is_not_yielded_twice(cluster: FakeCluster) -> None:
     again = threading.Semaphore(0)
 
     def heard(event: SubscriptionEvent) -> None:
@@ -170,14 +170,14 @@ def test_errors_surface(cluster: FakeCluster) -> None:
     bus.close()
 
 
-def test_losses_are_told_at_the_end(cluster: FakeCluster) -> None:
+def test_close_raises_for_a_failed_send(cluster: FakeCluster) -> None:
     bus = holdfast.connect_sync(cluster.endpoints)
     bus.send("no", b"x")
     with pytest.raises(UnknownTopicError):
         bus.close()
 
 
-def test_what_cannot_be_sent_holds_up_nothing(cluster: FakeCluster) -> None:
+def test_an_invalid_send_does_not_block_later_sends(cluster: FakeCluster) -> None:
     with holdfast.connect_sync(cluster.endpoints) as bus:
         bus.create_topic("t", partitions=1)
         bus.send(["t"], b"0")  # type: ignore[arg-type]
@@ -188,7 +188,7 @@ def test_what_cannot_be_sent_holds_up_nothing(cluster: FakeCluster) -> None:
         assert cluster.values("t") == [[b"1"]]
 
 
-def test_who_waits_as_another_thread_closes_is_told(cluster: FakeCluster) -> None:
+def test_a_waiting_reader_gets_closed_error_when_another_thread_closes(cluster: FakeCluster) -> None:
     bus = holdfast.connect_sync(cluster.endpoints)
     bus.create_topic("t", partitions=1)
     bus.publish("t", b"0")
@@ -203,7 +203,7 @@ def test_who_waits_as_another_thread_closes_is_told(cluster: FakeCluster) -> Non
             waiting.result(10)
 
 
-def test_nothing_is_begun_as_the_loop_ends() -> None:
+def test_calls_during_the_loops_shutdown_get_closed_error() -> None:
     loop = LoopThread()
     ending, told = threading.Event(), threading.Event()
 
@@ -243,14 +243,14 @@ def test_nothing_is_begun_as_the_loop_ends() -> None:
         ended.get(timeout=10)
 
 
-def test_nobody_there() -> None:
+def test_a_failed_connect_leaves_no_thread() -> None:
     before = threading.active_count()
     with pytest.raises(UnavailableError):
         holdfast.connect_sync("127.0.0.1:1", connect_timeout=0.2)
     assert threading.active_count() == before
 
 
-def test_it_can_be_opened_again(cluster: FakeCluster) -> None:
+def test_a_closed_client_can_be_opened_again(cluster: FakeCluster) -> None:
     bus = holdfast.connect_sync(cluster.endpoints)
     bus.create_topic("t", partitions=1)
     for _ in range(3):
@@ -261,7 +261,7 @@ def test_it_can_be_opened_again(cluster: FakeCluster) -> None:
     assert cluster.values("t") == [[b"0"] * 3]
 
 
-def test_what_was_sent_before_an_error_arrives(cluster: FakeCluster) -> None:
+def test_records_sent_before_an_exception_are_delivered(cluster: FakeCluster) -> None:
     def fail() -> None:
         with holdfast.connect_sync(cluster.endpoints) as bus:
             bus.create_topic("t", partitions=1)

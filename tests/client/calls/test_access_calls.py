@@ -53,7 +53,7 @@ async def test_a_check_without_a_grant() -> None:
         await bus.check_access("ada", "manage")
 
 
-async def test_the_secret_of_a_token_stays_here() -> None:
+async def test_the_secret_of_a_token_is_not_sent_to_the_broker() -> None:
     bus = Asked(access_pb2.AddTokenResponse())
     before = datetime.now(UTC)
     token = await bus.create_token("billing", expires=timedelta(days=90), note="invoices")

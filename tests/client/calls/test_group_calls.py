@@ -87,7 +87,7 @@ async def test_records_are_restored_by_pages() -> None:
     assert await Asked([]).restore("g", []) == 0, "no records are not all records"
 
 
-async def test_where_to_is_checked_before_anybody_is_asked() -> None:
+async def test_a_seek_target_is_checked_before_any_request() -> None:
     for to, partitions, field in (("soon", (), "to"), (5, (-1,), "partitions"), ({0: -1}, (), "to")):
         with pytest.raises(InvalidArgumentError) as caught:
             await Asked([]).seek_group("g", "t", to, partitions=partitions)  # type: ignore[arg-type]

@@ -30,7 +30,7 @@ from tests.support.fake_bus import FakeCluster
         ({"member_id": "a", "static_grace": "5"}, "static_grace"),
     ],
 )
-async def test_what_a_member_cannot_be(arguments: dict[str, Any], field: str) -> None:
+async def test_invalid_join_arguments_are_refused_by_name(arguments: dict[str, Any], field: str) -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         with pytest.raises(InvalidArgumentError) as refused:
             bus.join("g", **arguments)
@@ -38,7 +38,7 @@ async def test_what_a_member_cannot_be(arguments: dict[str, Any], field: str) ->
 
 
 @pytest.mark.parametrize("count", [0, 1 << 40, 1.5, True])
-async def test_what_a_subscription_cannot_hold(count: Any) -> None:
+async def test_an_invalid_max_in_flight_is_refused(count: Any) -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         with pytest.raises(InvalidArgumentError) as refused:
             bus.subscribe("t", group="g", max_in_flight=count)

@@ -81,7 +81,7 @@ async def test_places_and_times() -> None:
             await anext(bus.replay("t", start=1000))
 
 
-async def test_following_sees_what_comes() -> None:
+async def test_a_following_replay_receives_new_records() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("t", partitions=2)
         await bus.publish("t", b"0")
@@ -130,7 +130,7 @@ async def test_topics() -> None:
         assert [part.end_offset for part in await bus.digest("a")] == [1]
 
 
-async def test_one_record_too_many_bytes_does_not_harm_its_neighbours() -> None:
+async def test_an_oversized_record_fails_alone() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("t", partitions=2)
         values = [b"a", bytes(2 << 20), b"b", b"c"]

@@ -249,7 +249,7 @@ def secured(tmp_path: Path) -> Iterator[tuple[str, dict[str, str]]]:
 @pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("node_modules")
-def test_tokens_tell_who_calls(tmp_path: Path) -> None:
+def test_the_node_client_authenticates_with_a_token(tmp_path: Path) -> None:
     with secured(tmp_path) as (address, env):
         done = run("node", "holdfast.js", address, "node-topic", "node-group", "5", env=env)
         assert json.loads(done.stdout)["refusal"] == "PERMISSION_DENIED"

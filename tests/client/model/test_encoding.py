@@ -91,7 +91,7 @@ ONE = UUID(int=1)
         Point(1, 2),
     ],
 )
-def test_handlers_are_called_with_what_was_published(payload: Any) -> None:
+def test_a_published_payload_decodes_to_an_equal_value(payload: Any) -> None:
     decoded = decoder_for(type(payload))(to_value(payload))
     assert decoded == payload
     assert type(decoded) is type(payload)
@@ -109,7 +109,7 @@ def test_any_json_comes_back(payload: dict[str, Any]) -> None:
     assert decoder_for(dict)(to_value(payload)) == payload
 
 
-def test_objects_within_others() -> None:
+def test_nested_objects_are_encoded() -> None:
     held = {"model": Model(orderId=1), "price": Money(1.5), "url": pydantic.AnyUrl("https://a.example/")}
     assert decoder_for(dict)(to_value(held)) == {
         "model": {"orderId": 1, "paid": None},
@@ -146,7 +146,7 @@ def test_a_list_that_holds_itself() -> None:
 
 
 @pytest.mark.parametrize("one", [b"ab", "ab", {"id": 1}, Model(orderId=1), Point(1, 2), Struct(1, NOON), 5])
-def test_one_value_is_not_taken_for_many(one: Any) -> None:
+def test_a_single_value_is_refused_where_a_sequence_is_needed(one: Any) -> None:
     with pytest.raises(InvalidArgumentError, match="sequence"):
         to_values(one)
 

@@ -15,7 +15,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2, groups_pb2
 
 
-def test_a_definition_says_what_it_says_and_no_more() -> None:
+def test_a_definition_sets_only_the_given_fields() -> None:
     definition = holdfast.GroupDefinition(
         topics=["orders"],
         ordering="key",
@@ -130,7 +130,7 @@ def test_a_definition_comes_back(definition: holdfast.GroupDefinition) -> None:
         ({"max_retrying": 1 << 32}, "max_retrying"),
     ],
 )
-def test_what_is_no_definition_names_its_field(fields: dict[str, Any], field: str) -> None:
+def test_an_invalid_definition_names_its_field(fields: dict[str, Any], field: str) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         to_definition(holdfast.GroupDefinition(**fields))
     assert caught.value.metadata["field"] == field
@@ -170,7 +170,7 @@ def test_a_record_that_waits() -> None:
 
 
 @pytest.mark.parametrize("place", [(), ("t", 1), ("t", -1, 0), ("t", 0, 1 << 64), (1, 2, 3), 5])
-def test_what_is_no_place(place: Any) -> None:
+def test_an_invalid_record_position_is_refused(place: Any) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         to_place(place)
     assert caught.value.metadata["field"] == "places"

@@ -16,7 +16,7 @@ def test_headers_of_a_redriven_record_are_passed_on_without_its_marks() -> None:
 
 
 @pytest.mark.parametrize("value", [-1, 1 << 32, True, 1.5, "7"])
-def test_what_the_wire_has_no_room_for_is_named(value: object) -> None:
+def test_a_number_too_large_for_the_wire_is_refused_by_name(value: object) -> None:
     assert to_whole((1 << 32) - 1, "partitions") == (1 << 32) - 1
     with pytest.raises(InvalidArgumentError, match="partitions") as refused:
         to_whole(value, "partitions")

@@ -103,7 +103,7 @@ SHARED = sorted(
 
 
 @pytest.mark.parametrize("name", SHARED)
-def test_both_clients_take_the_same(name: str) -> None:
+def test_both_clients_have_the_same_parameters(name: str) -> None:
     assert _parameters(getattr(holdfast.SyncClient, name)) == _parameters(getattr(holdfast.Client, name))
 
 

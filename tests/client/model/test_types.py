@@ -10,7 +10,7 @@ from holdfast import Record
 
 
 @pytest.mark.parametrize(("time_us", "shown"), [(2**63 - 1, datetime.max), (-(2**63), datetime.min)])
-def test_a_time_that_no_calendar_reaches(time_us: int, shown: datetime) -> None:
+def test_a_timestamp_outside_the_calendar_is_clamped(time_us: int, shown: datetime) -> None:
     record = Record("orders", 0, 7, None, b"v", time_us, 0)
     assert record.timestamp == shown.replace(tzinfo=UTC)
     assert "orders[0]@7" in repr(record)

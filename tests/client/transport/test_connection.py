@@ -77,7 +77,7 @@ def test_wrong_options(options: dict[str, object]) -> None:
         holdfast.connect("a:1", **options)  # type: ignore[arg-type]
 
 
-async def test_the_others_are_learnt_from_one() -> None:
+async def test_the_client_discovers_all_brokers_from_one_endpoint() -> None:
     async with FakeCluster(3) as cluster, holdfast.connect(cluster.endpoints[1]) as bus:
         cluster.leader = 2
         await bus.create_topic("t")
@@ -140,7 +140,7 @@ async def test_calls_end_with_the_last_failure() -> None:
             await bus.topic("t")
 
 
-async def test_created_by_an_earlier_try() -> None:
+async def test_create_topic_succeeds_if_an_earlier_uncertain_try_created_the_topic() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t", partitions=2)
         cluster.call_faults.append(TopicExistsError("exists"))
@@ -153,7 +153,7 @@ async def test_created_by_an_earlier_try() -> None:
             await bus.create_topic("t", partitions=3)
 
 
-async def test_the_call_after_one_that_met_damage_goes_to_another_broker() -> None:
+async def test_the_call_after_a_storage_error_goes_to_another_broker() -> None:
     async with FakeCluster(2) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         damaged = bus._connected.address
@@ -197,7 +197,7 @@ async def test_a_broker_that_does_not_answer_is_given_more_time() -> None:
     assert given == [4.0, 8.0, 16.0, 16.0, 16.0]
 
 
-async def test_a_silent_leader_is_not_asked_who_leads() -> None:
+async def test_the_check_for_a_newer_leader_can_skip_the_silent_leader() -> None:
     async with FakeCluster(2) as cluster:
         connection = Connection(cluster.endpoints, ClientOptions())
         await connection.start()
@@ -209,7 +209,7 @@ async def test_a_silent_leader_is_not_asked_who_leads() -> None:
         await connection.close()
 
 
-async def test_who_waits_as_the_client_closes_is_not_cancelled() -> None:
+async def test_a_waiting_call_gets_closed_error_when_the_client_closes() -> None:
     async def follow(bus: holdfast.Client, begun: asyncio.Event) -> None:
         async for _ in bus.replay("t", follow=True):
             begun.set()
@@ -225,7 +225,7 @@ async def test_who_waits_as_the_client_closes_is_not_cancelled() -> None:
             await waits
 
 
-async def test_a_call_that_its_client_ends_may_have_been_heard() -> None:
+async def test_a_call_that_close_interrupts_has_an_uncertain_outcome() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         connection = Connection("127.0.0.1:1", ClientOptions())
         connection._endpoint(f"127.0.0.1:{silent.getsockname()[1]}")
@@ -281,7 +281,7 @@ def failure(
     return from_rpc(grpc.aio.AioRpcError(code, grpc.aio.Metadata(), trailing, "text"), "a:1")
 
 
-def test_failures() -> None:
+def test_grpc_errors_map_to_holdfast_errors() -> None:
     found = failure(grpc.StatusCode.NOT_FOUND, "UNKNOWN_TOPIC")
     assert isinstance(found, UnknownTopicError)
     assert (found.message, found.metadata, found.retriable) == ("text", {"a": "b"}, False)

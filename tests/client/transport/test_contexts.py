@@ -38,7 +38,7 @@ def test_without_anything_it_is_this_machine(tmp_path: Path) -> None:
     assert "127.0.0.1:7453" in (certificate.endpoints or ())
 
 
-def test_what_is_given_goes_first(home: dict[str, str]) -> None:
+def test_arguments_override_the_environment_and_the_current_context(home: dict[str, str]) -> None:
     assert find(Target(), None, home) == TEST
     assert find(Target(), None, home | {"HOLDFAST_CONTEXT": "prod"}) == PROD
     assert find(Target(), "prod", home | {"HOLDFAST_CONTEXT": "test"}) == PROD

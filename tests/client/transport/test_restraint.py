@@ -46,7 +46,7 @@ def test_failures_do_not_multiply_the_load() -> None:
     assert calls_during_an_outage(0.2, 1 << 20, 50, 60.0) > 3 * most
 
 
-def test_answers_earn_tries_again() -> None:
+def test_answers_refill_the_retry_budget() -> None:
     budget = RetryBudget(0.2, ManualClock())
     while not budget.take():
         pass
@@ -57,7 +57,7 @@ def test_answers_earn_tries_again() -> None:
     assert budget.taken == 103
 
 
-def test_time_alone_earns_no_more_than_is_saved_up() -> None:
+def test_idle_time_refills_the_retry_budget_only_up_to_its_cap() -> None:
     clock = ManualClock()
     budget = RetryBudget(0.0, clock)
     for _ in range(101):
@@ -68,7 +68,7 @@ def test_time_alone_earns_no_more_than_is_saved_up() -> None:
     assert budget.take() > 0
 
 
-def test_calls_that_were_given_up_leave_no_debt() -> None:
+def test_abandoned_calls_leave_no_debt_in_the_retry_budget() -> None:
     budget = RetryBudget(0.2, ManualClock())
     # 200 calls a second fail for a minute, and many give up. A stream that begins again comes after them.
     waits = [budget.take() for _ in range(12_000)]
@@ -105,7 +105,7 @@ async def test_a_leader_that_leaves_the_cluster_while_it_is_looked_for() -> None
     assert await connection._or_follower(gone, 1.0) is gone
 
 
-async def test_to_look_at_the_address_of_a_broker_is_no_try() -> None:
+async def test_reading_the_address_does_not_change_the_circuit_breakers() -> None:
     connection = Connection("127.0.0.1:1,127.0.0.1:2", ClientOptions(breaker_failures=1))
     first, second = connection._endpoint("127.0.0.1:1"), connection._endpoint("127.0.0.1:2")
     assert connection.any() is first
@@ -165,7 +165,7 @@ def test_a_broker_without_room_holds_up_all_topics() -> None:
     assert pauses.refusal("a") is not None
 
 
-def test_pauses_that_overlap_are_one() -> None:
+def test_overlapping_pauses_merge() -> None:
     clock = ManualClock()
     pauses = Pauses(clock, jitter=lambda: 0.0)
     assert pauses.hint("a", 400) == pytest.approx(0.4)

@@ -24,7 +24,7 @@ class Broker:
         return self.answer
 
 
-async def test_those_who_ask_together_are_answered_by_one_look() -> None:
+async def test_concurrent_callers_share_one_lookup() -> None:
     broker = Broker()
     looks = SharedLook(broker.look)
     asking = [asyncio.create_task(looks.shared(3)) for _ in range(100)]
@@ -38,7 +38,7 @@ async def test_those_who_ask_together_are_answered_by_one_look() -> None:
     assert broker.asked == [3]
 
 
-async def test_what_was_seen_is_used_while_it_is_fresh(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_result_is_reused_while_it_is_fresh(monkeypatch: pytest.MonkeyPatch) -> None:
     broker = Broker()
     broker.may_answer.set()
     looks = SharedLook(broker.look)
@@ -51,7 +51,7 @@ async def test_what_was_seen_is_used_while_it_is_fresh(monkeypatch: pytest.Monke
     assert broker.asked == [3, 4, 3]
 
 
-async def test_it_ends_with_its_client() -> None:
+async def test_close_cancels_a_pending_lookup() -> None:
     broker = Broker()
     looks = SharedLook(broker.look)
     asking = asyncio.create_task(looks.shared(3))

@@ -46,7 +46,7 @@ def whole(message: ReplayMessage) -> bus_pb2.ReplayResponse:
 
 
 @given(RESPONSES)
-def test_it_is_what_protobuf_reads(response: bus_pb2.ReplayResponse) -> None:
+def test_the_fast_parser_agrees_with_protobuf(response: bus_pb2.ReplayResponse) -> None:
     raw = response.SerializeToString()
     assert whole(parse_replay(raw)) == response
     opened = open_replay(raw, least=0)
@@ -58,7 +58,9 @@ def test_it_is_what_protobuf_reads(response: bus_pb2.ReplayResponse) -> None:
 
 
 @given(RESPONSES.filter(lambda response: len(response.batches) > 0), st.data())
-def test_damage(response: bus_pb2.ReplayResponse, data: st.DataObject) -> None:
+def test_damaged_bytes_are_refused_or_parsed_as_protobuf_does(
+    response: bus_pb2.ReplayResponse, data: st.DataObject
+) -> None:
     raw = bytearray(response.SerializeToString())
     for _ in range(data.draw(st.integers(1, 3))):
         raw[data.draw(st.integers(0, min(len(raw), 200) - 1))] = data.draw(st.integers(0, 255))

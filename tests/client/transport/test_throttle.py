@@ -5,7 +5,7 @@ import asyncio
 from holdfast.client.transport.throttle import Throttle
 
 
-async def test_a_task_goes_on_when_its_patience_is_over_and_frees_no_slot():
+async def test_a_task_proceeds_after_its_timeout_and_frees_no_slot():
     throttle = Throttle(1)
 
     async def work(patience):

@@ -73,7 +73,7 @@ async def refused(cluster: FakeCluster | SimpleNamespace, **given: Any) -> str:
     return str(caught.value)
 
 
-async def test_a_certificate_or_a_token_tells_who_calls(world: Certificates) -> None:
+async def test_a_certificate_or_a_token_authenticates_the_caller(world: Certificates) -> None:
     token = tokens.make()
     async with (
         world.certificate_port() as cluster,
@@ -177,7 +177,7 @@ def test_the_words_of_grpcio_1_76_for_a_wrong_name_are_recognised() -> None:
     )
 
 
-async def test_somebody_who_is_away_is_waited_for(
+async def test_a_refused_connection_is_retried_until_the_timeout(
     world: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     failed = BrokerSearch._failed
@@ -196,7 +196,7 @@ async def test_somebody_who_is_away_is_waited_for(
     assert caught.value.retriable
 
 
-async def test_a_look_at_somebody_silent_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_check_of_a_silent_server_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = ManualClock()
     monkeypatch.setattr(asyncio.get_running_loop(), "time", clock)
     met: list[asyncio.StreamWriter] = []
@@ -259,7 +259,7 @@ def test_options_that_contradict_each_other(given: dict[str, str]) -> None:
         holdfast.connect("a:1", **given)  # type: ignore[arg-type]
 
 
-def test_a_token_is_shown_to_nobody(world: Certificates) -> None:
+def test_no_repr_shows_the_token(world: Certificates) -> None:
     token = tokens.make()
     given = ClientOptions(ca=world.me / "ca.crt", token=token)
     credentials = Credentials(given)

@@ -21,7 +21,7 @@ async def acks_sent(member):
 
 
 @pytest.mark.parametrize("then", ["time", "nack", "extend", "settled", "close", "delivery", "revoking"])
-async def test_acks_are_collected_until_something_needs_them(then, monkeypatch):
+async def test_acks_are_buffered_until_an_event_needs_them_sent(then, monkeypatch):
     loop = asyncio.get_running_loop()
     now = loop.time()
     monkeypatch.setattr(loop, "time", lambda: now)

@@ -47,7 +47,7 @@ def test_every_record_and_none_twice_when_acked_at_once(cuts: list[int | None], 
     asyncio.run(run())
 
 
-async def test_what_was_not_acked_comes_again_after_a_break() -> None:
+async def test_unacked_records_are_redelivered_after_a_disconnect() -> None:
     events: list[holdfast.SubscriptionEvent] = []
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 20, partitions=1)
@@ -77,7 +77,7 @@ async def test_what_was_not_acked_comes_again_after_a_break() -> None:
     assert holdfast.Committed in kinds
 
 
-async def test_credits_bound_what_is_under_way() -> None:
+async def test_credits_limit_the_records_in_flight() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 50, partitions=1)
         subscription = bus.subscribe("t", group="g", max_in_flight=5)
@@ -109,7 +109,7 @@ async def test_acks_in_any_order_commit_the_prefix() -> None:
         assert cluster.committed[("t", 0)] == 4
 
 
-async def test_who_breaks_off_goes_on_where_it_was() -> None:
+async def test_iteration_resumes_at_the_next_record_after_a_break_statement() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 30, partitions=1)
         cluster.whole_batches = True
@@ -125,7 +125,7 @@ async def test_who_breaks_off_goes_on_where_it_was() -> None:
         assert seen == list(range(30))
 
 
-async def test_auto_ack() -> None:
+async def test_auto_ack_commits_the_records_whose_loop_body_has_finished() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 10, partitions=1)
         async with bus.subscribe("t", group="g", auto_ack=True) as subscription:
@@ -156,7 +156,7 @@ async def test_a_refused_ack_is_an_event_and_a_warning(caplog) -> None:
         await subscription.abandon()
 
 
-async def test_it_ends_when_closed_and_fails_when_it_cannot_be() -> None:
+async def test_a_subscription_ends_on_close_and_raises_if_it_cannot_start() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 3, partitions=1)
         subscription = bus.subscribe("t", group="g")
@@ -195,7 +195,7 @@ async def test_closing_the_client_closes_subscriptions() -> None:
 
 
 @pytest.mark.slow
-async def test_who_goes_on_asking_after_the_end_does_not_stop_the_program() -> None:
+async def test_take_on_a_closed_subscription_yields_to_the_event_loop() -> None:
     """``while not done: await take()``: the task that would set ``done`` gets its turn."""
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 1, partitions=1)

@@ -15,7 +15,7 @@ from holdfast.v1 import bus_pb2
 from tests.support.member_kit import Member, Plain
 
 
-async def test_a_member_with_a_limit_is_handed_so_many_whatever_comes_between() -> None:
+async def test_a_delivery_limit_holds_across_disconnects_and_dropped_records() -> None:
     member = Member()
     member.resume(5)
     assert member.connect(0, 1) == 5
@@ -37,7 +37,7 @@ async def test_a_member_with_a_limit_is_handed_so_many_whatever_comes_between() 
     assert member.granted() > 50
 
 
-async def test_a_member_that_stood_still_does_not_believe_a_leader_that_was_replaced() -> None:
+async def test_a_frozen_member_ignores_an_assignment_from_a_replaced_leader() -> None:
     """What that one sent last is still to be read: it gives it partitions that others have by now."""
     told: list[SubscriptionEvent] = []
     member = Member(told.append)
@@ -66,7 +66,7 @@ async def test_a_member_whose_broker_is_silent_asks_the_others(monkeypatch: pyte
     ] * 2
 
 
-async def test_who_comes_back_says_so() -> None:
+async def test_a_reconnecting_member_says_that_it_was_welcomed_before() -> None:
     member = Member()
     assert not member.greet().welcomed
     member.connect(0)
@@ -85,7 +85,7 @@ async def test_an_ack_where_a_transaction_is_needed_leaves_the_record_as_it_was(
     assert member.lease(record) == (1, 7)
 
 
-async def test_it_speaks_as_often_as_it_was_told_last() -> None:
+async def test_the_heartbeat_interval_is_the_last_one_that_the_broker_sent() -> None:
     member = Member()
     member.connect(0)
     member.assign(0, heartbeat_ms=250)
@@ -95,7 +95,7 @@ async def test_it_speaks_as_often_as_it_was_told_last() -> None:
 
 
 @pytest.mark.parametrize("limit", [0, -1])
-async def test_nobody_waits_for_no_records(limit: int) -> None:
+async def test_take_refuses_a_limit_below_one(limit: int) -> None:
     with pytest.raises(InvalidArgumentError) as refused:
         await Member().take(limit)
     assert refused.value.metadata["field"] == "limit"
@@ -115,7 +115,7 @@ async def test_a_refusal_names_its_partition_though_that_has_gone() -> None:
     assert [(each.topic, each.partition, each.first_offset) for each in refused] == [("orders", 1, 4)]
 
 
-async def test_who_is_handed_a_record_again_is_told_first_that_it_was_taken_away() -> None:
+async def test_a_redelivery_of_a_running_record_raises_a_lost_event() -> None:
     told: list[SubscriptionEvent] = []
     member = Member(told.append)
     member.connect(0)
@@ -127,7 +127,7 @@ async def test_who_is_handed_a_record_again_is_told_first_that_it_was_taken_away
 
 @pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_KEY])
 @pytest.mark.parametrize("kind", [Member, Plain])
-async def test_what_comes_while_it_closes_is_not_handled_before_what_was_given_back(
+async def test_records_that_arrive_during_close_are_not_taken(
     kind: type[Member | Plain], ordering: bus_pb2.Ordering
 ) -> None:
     member = kind()
@@ -143,7 +143,7 @@ async def test_what_comes_while_it_closes_is_not_handled_before_what_was_given_b
     await asyncio.wait([closing])
 
 
-async def test_a_member_says_once_that_somebody_waits_for_its_acks() -> None:
+async def test_waiting_for_settlement_sends_one_reminder_to_the_broker() -> None:
     member = Member()
     member.connect(0)
     member.hand(0, 0)
@@ -160,7 +160,9 @@ async def test_a_member_says_once_that_somebody_waits_for_its_acks() -> None:
 
 
 @pytest.mark.parametrize(("records", "spared"), [((), "leader:1"), ((0,), "")])
-async def test_an_idle_member_that_stood_still_spares_its_leader(monkeypatch, records, spared) -> None:
+async def test_an_idle_member_that_was_frozen_asks_other_brokers_for_the_leader(
+    monkeypatch, records, spared
+) -> None:
     monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
     member = Member()
     member.connect(0)

@@ -50,7 +50,7 @@ def test_offsets_that_retention_removed_hold_nothing_up() -> None:
     assert not acks.acked
 
 
-def test_acknowledged_before_a_break_is_left_out_and_told_again() -> None:
+def test_acks_from_before_a_disconnect_are_resent_and_their_records_skipped() -> None:
     acks = PartitionAcks(0)
     acks.deliver(0, 9)
     for offset in (2, 3, 7):

@@ -78,7 +78,7 @@ def test_only_a_planned_delay_makes_a_record_waiting(delay, expected):
 
 
 @pytest.mark.parametrize("is_handler", [False, True])
-def test_a_handler_that_pauses_is_in_trouble(is_handler):
+def test_a_paused_handler_counts_as_a_problem_but_a_paused_plain_member_does_not(is_handler):
     world, client = start(b"ada", credits=0, own_topics=is_handler)
     world.leader.pause(client.session, paused=True, breaker=False)
     assert gauges_after(world, client, 100) == (0, 0, is_handler)

@@ -79,7 +79,7 @@ def test_members_that_read_different_topics(changes: list[tuple[str, set[int]]],
                     assert counts[owner] - counts[other] <= 1
 
 
-def test_nothing_changes_without_a_reason() -> None:
+def test_a_balanced_assignment_stays_unchanged() -> None:
     members = {"a": {1}, "b": {1}, "c": {1}}
     owners = assign(members, {1: 7}, {})
     assert assign(members, {1: 7}, owners) == owners
@@ -91,7 +91,7 @@ def test_more_members_than_partitions() -> None:
     assert loads(owners, members) == [0, 0, 1, 1]
 
 
-def test_the_choosy_are_served_first() -> None:
+def test_members_with_the_fewest_topics_are_assigned_first() -> None:
     owners = assign({"a": {1, 2}, "b": {2}}, {1: 2, 2: 2}, {})
     assert {key: owner for key, owner in owners.items() if key[0] == 1} == {(1, 0): "a", (1, 1): "a"}
     assert {owner for key, owner in owners.items() if key[0] == 2} == {"b"}

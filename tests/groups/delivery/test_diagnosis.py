@@ -37,7 +37,7 @@ def group(partitions: int = 1, members: int = 1, credits: int = 1, concurrency: 
     return world, clients
 
 
-def test_nothing_waits():
+def test_a_group_without_waiting_records_has_no_bottleneck():
     world, _ = group(credits=9, concurrency=2, ordering=NONE)
     assert cause(world) == "NONE"
     world.publish("t", 0, b"", b"")
@@ -66,7 +66,7 @@ def test_more_workers_help_only_with_retries_that_are_due(due, expected):
     assert (cause(world), look(world).busy, look(world).waiting) == (expected, 1, 2)
 
 
-def test_no_members():
+def test_a_group_without_members_is_diagnosed():
     world, (client,) = group(ordering=NONE)
     client.disconnect(orderly=True)
     world.advance(5)
@@ -77,7 +77,7 @@ def test_no_members():
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_all_handlers_are_busy(ordering):
+def test_workers_are_the_bottleneck_when_all_handlers_are_busy(ordering):
     world, _ = group(members=2, credits=4, concurrency=4, ordering=ordering)
     world.publish("t", 0, *[b"%d" % n for n in range(100)])
     world.advance(0.1)
@@ -97,7 +97,7 @@ def test_the_key_that_most_records_have_is_named():
     assert 60 <= found.held_up <= 75
 
 
-def test_one_key_has_most_records_and_handlers_are_free():
+def test_a_hot_key_is_the_bottleneck_while_handlers_are_free():
     world, _ = group(credits=8, concurrency=8, ordering=KEY)
     world.publish("t", 0, *[b"big"] * 50, b"small")
     world.run()
@@ -114,7 +114,7 @@ def test_a_key_whose_records_were_erased_is_not_named_from_the_cache():
     assert not look(world).HasField("name")
 
 
-def test_one_key_takes_longer_than_all_others_together():
+def test_a_hot_key_is_the_bottleneck_if_it_outlasts_all_other_keys_together():
     world, _ = group(credits=4, concurrency=4, ordering=KEY)
     world.publish("t", 0, *[b"big"] * 50, *[b"%d" % n for n in range(20)])
     world.run()
@@ -124,7 +124,7 @@ def test_one_key_takes_longer_than_all_others_together():
 
 
 @pytest.mark.parametrize("fair_by", ["", "key"])
-def test_one_key_has_most_of_the_records_that_nobody_was_given_yet(fair_by):
+def test_a_hot_key_is_found_among_undelivered_records(fair_by):
     world, _ = group(credits=4, concurrency=4, ordering=KEY, fair_by=fair_by)
     world.publish("t", 0, *[b"%d" % n for n in range(90)])
     world.publish("t", 0, *[b"big"] * 100)
@@ -144,7 +144,7 @@ def test_a_key_of_one_partition_is_not_taken_for_that_of_all(ordering):
     assert (found.bottleneck, found.HasField("name")) == (Bottleneck.BOTTLENECK_WORKERS, False)
 
 
-def test_by_partition_a_member_takes_over_from_one_that_has_several():
+def test_workers_are_the_bottleneck_if_one_member_has_several_lagging_partitions():
     world, _ = group(partitions=3, ordering=bus_pb2.ORDERING_PARTITION)
     for partition in range(3):
         world.publish("t", partition, *[b"%d" % n for n in range(9)])
@@ -152,7 +152,7 @@ def test_by_partition_a_member_takes_over_from_one_that_has_several():
     assert cause(world) == "WORKERS"
 
 
-def test_by_partition_each_that_is_behind_has_its_member():
+def test_partitions_are_the_bottleneck_if_each_lagging_one_has_its_own_member():
     world, _ = group(partitions=2, members=3, ordering=bus_pb2.ORDERING_PARTITION)
     world.publish("t", 0, *[b"%d" % n for n in range(9)])
     world.publish("t", 1, *[b"%d" % n for n in range(19)])
@@ -164,7 +164,7 @@ def test_by_partition_each_that_is_behind_has_its_member():
     assert (found.bottleneck, found.name) == (Bottleneck.BOTTLENECK_KEY, b"big")
 
 
-def test_a_tenant_has_what_its_limit_allows():
+def test_a_tenant_at_its_concurrency_limit_is_the_bottleneck():
     world, _ = group(credits=9, concurrency=9, ordering=NONE, fair_by="key", tenant_concurrency=2)
     world.publish("t", 0, *[b"big"] * 50, *[b"small"] * 3)
     world.run()
@@ -184,7 +184,7 @@ def test_the_tenant_with_most_records_is_named():
 
 @pytest.mark.parametrize("ordering", [KEY, bus_pb2.ORDERING_PARTITION])
 @pytest.mark.parametrize("kind", [bus_pb2.NACK_KIND_RETRY, bus_pb2.NACK_KIND_PARK])
-def test_records_wait_for_one_that_failed(ordering, kind):
+def test_a_failed_record_that_blocks_others_is_the_bottleneck(ordering, kind):
     retry = bus_pb2.RetryPolicy(initial_ms=60_000, max_ms=60_000)
     world, (client,) = group(credits=9, concurrency=9, ordering=ordering, retry=retry)
     world.publish("t", 0, *[b"a"] * 5)

@@ -21,13 +21,13 @@ def start(**fields: Any) -> bus_pb2.SubscribeStart:
     return bus_pb2.SubscribeStart(**{"group": "g", "member_id": "m", "protocol": 2, **fields})
 
 
-def test_what_is_absent() -> None:
+def test_absent_fields_get_their_defaults() -> None:
     hello = check_start(start(), max_credits=10)
     assert (hello.group, hello.member, hello.concurrency, hello.grace_ms) == ("g", "m", 1, None)
     assert (hello.definition, hello.start, hello.topics, hello.holding) == (None, None, (), ())
 
 
-def test_what_is_there() -> None:
+def test_given_fields_are_parsed() -> None:
     held = bus_pb2.Holding(topic="t", partition=1, base=5, runs=[0, 2, 3, 1])
     hello = check_start(
         start(topics=["b", "a"], static_grace_ms=0, concurrency=7, credits=10, holding=[held]), max_credits=10
@@ -55,7 +55,7 @@ def test_what_is_there() -> None:
         ("runs", {"holding": [bus_pb2.Holding(topic="t", runs=[0])]}),
     ],
 )
-def test_what_is_refused(field: str, fields: dict[str, Any]) -> None:
+def test_an_invalid_field_is_refused_by_name(field: str, fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         check_start(start(**fields), max_credits=10)
     assert caught.value.metadata["field"] == field

@@ -46,7 +46,7 @@ def counted(world: World) -> dict[str, int]:
     return dict(total)
 
 
-def test_what_members_say_is_counted_by_what_it_is() -> None:
+def test_acks_nacks_parks_and_rejections_are_counted_by_kind() -> None:
     world, a = one()
     assert world.leader.workloads() == {"g": Workload(4, 1, 1)}
     a.ack(A)
@@ -62,7 +62,7 @@ def test_what_members_say_is_counted_by_what_it_is() -> None:
     ]
 
 
-def test_a_release_and_what_is_refused_are_not_charges() -> None:
+def test_releases_and_refused_acks_count_as_no_failures() -> None:
     world, a = one()
     it = a.handed[A]
     a.nack(A, bus_pb2.NACK_KIND_RELEASE)
@@ -87,14 +87,14 @@ def test_silence_death_and_the_last_attempt() -> None:
     assert counted(world) == {"death": 1, "died": 1}
 
 
-def test_what_is_settled_at_most_once_is_counted() -> None:
+def test_at_most_once_records_count_as_acked() -> None:
     world, a = one(ordering=NONE, semantics=bus_pb2.SEMANTICS_AT_MOST_ONCE, dead_letter_topic="")
     world.settle_down()
     assert a.error is None
     assert counted(world) == {"acked": 4}
 
 
-def test_hand_overs_are_those_between_members_who_are_there() -> None:
+def test_only_moves_between_live_members_count_as_hand_overs() -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition(ordering=PARTITION, ack_timeout_ms=5_000))
     world.run()

@@ -60,7 +60,7 @@ def test_a_member_that_defines_nothing() -> None:
     assert b.welcome is not None
 
 
-def test_a_group_nobody_has_defined() -> None:
+def test_joining_an_undefined_group_is_refused() -> None:
     world = World()
     a = Client(world, "a")
     world.run()
@@ -82,7 +82,7 @@ def test_a_definition_that_conflicts() -> None:
     assert c.welcome is not None
 
 
-def test_who_comes_back_takes_what_the_group_has_become() -> None:
+def test_a_returning_member_accepts_the_groups_new_definition() -> None:
     world = World()
     a = Client(world, "a", definition=definition(ack_timeout_ms=30_000))
     world.run()
@@ -100,7 +100,7 @@ def test_who_comes_back_takes_what_the_group_has_become() -> None:
         assert other.error.metadata["field"] == field
 
 
-def test_a_group_nobody_asked_for_may_become_anything_while_it_is_empty() -> None:
+def test_an_empty_implicit_group_accepts_any_definition() -> None:
     world = World()
     a = Client(world, "a", topics=["t"])
     world.run()
@@ -115,7 +115,7 @@ def test_a_group_nobody_asked_for_may_become_anything_while_it_is_empty() -> Non
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_what_an_empty_group_becomes_holds_for_its_partitions(ordering: int) -> None:
+def test_the_new_ordering_of_an_empty_group_applies_to_its_partitions(ordering: int) -> None:
     world = World({"t": 1})
     a = Client(world, "a", topics=["t"])
     world.publish("t", 0, b"x")
@@ -145,7 +145,7 @@ def test_a_topic_that_is_not_there() -> None:
     assert a.welcome is not None
 
 
-def test_a_slip_of_the_pen_makes_no_group() -> None:
+def test_a_mistyped_topic_creates_no_group() -> None:
     """It would be defined to read what is not there, and nobody could join it under the right name."""
     world = World()
     wrong = [Client(world, name, definition=definition(["tt"])) for name in "ab"]
@@ -156,7 +156,7 @@ def test_a_slip_of_the_pen_makes_no_group() -> None:
     assert set(world.owners().values()) == {"c"}
 
 
-def test_what_the_state_machine_refuses_a_member_is_told() -> None:
+def test_a_refusal_by_the_state_machine_reaches_the_member() -> None:
     world = World(limits=StateLimits(max_members_per_group=2))
     clients = [Client(world, name, definition=definition()) for name in "ab"]
     world.run()
@@ -173,7 +173,7 @@ def test_what_the_state_machine_refuses_a_member_is_told() -> None:
     assert c.welcome is not None
 
 
-def test_a_leave_moves_only_what_it_leaves() -> None:
+def test_a_leave_moves_only_the_partitions_of_the_leaving_member() -> None:
     world = World({"t": 6})
     clients = {name: Client(world, name, definition=definition()) for name in "abc"}
     world.run()
@@ -268,7 +268,7 @@ def test_a_change_of_leader_moves_nothing() -> None:
     assert all(client.welcome is not None for client in clients)
 
 
-def test_a_damaged_row_ends_the_streams_of_its_group_and_is_told() -> None:
+def test_a_damaged_row_ends_the_streams_of_its_group_and_is_reported() -> None:
     """Nothing is decided without it, and nothing raised where nobody listens; another node may lead."""
     world = World({"t": 2})
     a = Client(world, "a", definition=definition())
@@ -291,7 +291,7 @@ def test_a_damaged_row_ends_the_streams_of_its_group_and_is_told() -> None:
     assert len(a.slots) == 2
 
 
-def test_a_new_leader_lets_go_who_does_not_come() -> None:
+def test_a_new_leader_removes_a_member_that_does_not_reconnect() -> None:
     world = World({"t": 4})
     clients = [Client(world, name, definition=definition()) for name in "ab"]
     world.run()
@@ -304,7 +304,7 @@ def test_a_new_leader_lets_go_who_does_not_come() -> None:
     assert set(world.owners().values()) == {"a"}
 
 
-def test_a_new_leader_lets_go_a_group_of_which_nobody_comes() -> None:
+def test_a_new_leader_unloads_a_group_whose_members_do_not_reconnect() -> None:
     world = World()
     Client(world, "a", definition=definition())
     Client(world, "b", static_grace_ms=20_000)
@@ -355,7 +355,7 @@ def test_a_member_that_wants_to_be_asked_lets_a_partition_go_itself() -> None:
 
 
 @pytest.mark.parametrize("fate", ["applied", "lost", "dropped", NoLeaderError("gone")])
-def test_what_is_on_its_way_to_another_is_not_told_first(fate: str | NoLeaderError) -> None:
+def test_a_partition_is_not_assigned_to_a_member_while_it_moves_to_another(fate: str | NoLeaderError) -> None:
     """A member would begin with it, and nobody would ask it to put that in order."""
     world = World({"t": 2})
     world.publish("t", 0, b"")
@@ -381,7 +381,7 @@ def test_what_is_on_its_way_to_another_is_not_told_first(fate: str | NoLeaderErr
         assert [len(each.partitions) for each in a.assignments] == [1]
 
 
-def test_a_member_that_lets_nothing_go_is_not_waited_for_longer_than_it_was_told() -> None:
+def test_a_revocation_waits_no_longer_than_the_announced_deadline() -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition(), lets_go=True)
     world.run()
@@ -398,7 +398,7 @@ def test_a_member_that_lets_nothing_go_is_not_waited_for_longer_than_it_was_told
     assert sorted(world.owners().values()) == ["a", "b"]
 
 
-def test_what_runs_is_waited_for_also_when_a_partition_was_let_go() -> None:
+def test_a_revocation_waits_for_leased_records_even_after_the_member_confirms_it() -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition(), lets_go=True)
     world.run()
@@ -417,7 +417,7 @@ def test_what_runs_is_waited_for_also_when_a_partition_was_let_go() -> None:
 
 
 @pytest.mark.parametrize("how", ["cut", "goodbye"])
-def test_of_a_member_that_is_gone_nothing_waits_for_its_word(how: str) -> None:
+def test_a_revocation_does_not_wait_for_a_member_that_has_gone(how: str) -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition(), lets_go=True)
     world.run()
@@ -504,7 +504,7 @@ def test_a_hand_over_does_not_wait_for_a_member_that_is_silent() -> None:
     assert world.owners()[given] == "b"
 
 
-def test_who_was_asked_in_vain_goes_on() -> None:
+def test_a_member_keeps_its_partition_when_the_revocation_is_withdrawn() -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition())
     world.run()
@@ -523,7 +523,7 @@ def test_who_was_asked_in_vain_goes_on() -> None:
     assert ("t", given) in [(p.topic, p.partition) for p in a.assignments[-1].partitions]
 
 
-def test_by_key_a_join_or_leave_moves_nothing() -> None:
+def test_with_key_ordering_a_join_or_leave_moves_no_partition() -> None:
     world = World()
     a = Client(world, "a", definition=definition(ordering=KEY))
     world.run()
@@ -592,7 +592,7 @@ def test_rows_that_show_a_change_before_its_answer_comes(ordering: int, semantic
     assert world.settled("a2") == set(range(4))
 
 
-def test_who_has_what_is_told_also_when_rows_show_it_before_the_answer_comes() -> None:
+def test_assignments_are_sent_even_if_rows_are_visible_before_the_proposals_answer() -> None:
     world = World({"a1": 2})
     asked = bus_pb2.GroupDefinition(patterns=["a?"])
     a, b = (Client(world, name, definition=asked, connect=False) for name in "ab")
@@ -613,7 +613,7 @@ def test_who_has_what_is_told_also_when_rows_show_it_before_the_answer_comes() -
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_group_goes_on_without_a_topic_that_is_deleted(ordering: int) -> None:
+def test_a_group_continues_after_one_of_its_topics_is_deleted(ordering: int) -> None:
     world = World({"a1": 1, "a2": 1})
     wanted = definition(["a1", "a2"], ordering)
     named = Client(world, "n", definition=wanted)
@@ -647,7 +647,7 @@ def test_a_group_goes_on_without_a_topic_that_is_deleted(ordering: int) -> None:
     assert ("a2", 0, 0) in late.seen + named.seen[2:]
 
 
-def test_a_new_topic_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_check_a_new_topic_in_bounded_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of many groups few read it; all of them look, some at a time."""
     world = World()
     names = [f"g{n:03}" for n in range(250)]
@@ -678,7 +678,7 @@ def test_a_new_topic_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     assert counts == {name: 3 + 2 * (name in read) for name in names}
 
 
-def test_a_group_whose_topics_are_all_deleted() -> None:
+def test_members_get_an_error_when_all_topics_of_their_group_are_deleted() -> None:
     world = World({"a1": 1, "a2": 1})
     named = Client(world, "n", definition=definition(["a1", "a2"]))
     world.run()
@@ -693,7 +693,7 @@ def test_a_group_whose_topics_are_all_deleted() -> None:
 
 
 @pytest.mark.parametrize("fate", ["applied", "dropped", NoLeaderError("no")])
-def test_a_group_that_is_deleted_before_its_member_has_a_seat(fate: str | NoLeaderError) -> None:
+def test_deleting_a_group_during_a_join_gives_a_retriable_error(fate: str | NoLeaderError) -> None:
     """Whatever became of the seat's operation meanwhile, the member is told to come again."""
     world = World()
     a = Client(world, "a", definition=definition())
@@ -715,7 +715,7 @@ def test_a_group_that_is_deleted_before_its_member_has_a_seat(fate: str | NoLead
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_group_that_is_made_anew_before_its_member_has_a_seat_begins_anew(ordering: int) -> None:
+def test_a_group_that_is_recreated_during_a_join_starts_from_the_beginning(ordering: int) -> None:
     world = World({"t": 1})
     a = Client(world, "a", definition=definition(ordering=ordering))
     world.publish("t", 0, b"k")
@@ -753,7 +753,7 @@ def test_a_deleted_topic_that_matched_a_pattern_is_read_no_more() -> None:
 
 @pytest.mark.parametrize("fate", ["lost", "dropped", NoLeaderError("no")])
 @pytest.mark.parametrize("which", [0, 1])
-def test_joining_whatever_becomes_of_the_proposals(fate: str | NoLeaderError, which: int) -> None:
+def test_a_join_succeeds_although_a_proposals_answer_is_lost(fate: str | NoLeaderError, which: int) -> None:
     """Of the definition, or of the reshape: the answer is lost, with or without the operation."""
     world = World()
     a = Client(world, "a", definition=definition())
@@ -768,7 +768,7 @@ def test_joining_whatever_becomes_of_the_proposals(fate: str | NoLeaderError, wh
 
 
 @pytest.mark.parametrize("fate", ["applied", "lost", "dropped", "late"])
-def test_nothing_is_handed_out_of_a_partition_that_changes_hands(fate: str) -> None:
+def test_a_moving_partition_delivers_no_records(fate: str) -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition())
     world.run()
@@ -784,7 +784,7 @@ def test_nothing_is_handed_out_of_a_partition_that_changes_hands(fate: str) -> N
 
 
 @pytest.mark.parametrize("fate", [NoLeaderError("no"), "dropped"])
-def test_who_comes_back_does_not_wait_behind_a_failure(fate: str | NoLeaderError) -> None:
+def test_a_reconnecting_member_does_not_wait_behind_a_failed_proposal(fate: str | NoLeaderError) -> None:
     world = World()
     a = Client(world, "a", definition=definition())
     world.run()
@@ -796,7 +796,7 @@ def test_who_comes_back_does_not_wait_behind_a_failure(fate: str | NoLeaderError
     assert a.welcome is not None
 
 
-def test_what_is_due_is_not_put_off_by_what_happens_meanwhile() -> None:
+def test_other_activity_does_not_postpone_a_members_expiry() -> None:
     world = World()
     a, b = (Client(world, name, definition=definition()) for name in "ab")
     world.run()
@@ -810,7 +810,7 @@ def test_what_is_due_is_not_put_off_by_what_happens_meanwhile() -> None:
     assert world.members() == ["b"]
 
 
-def test_what_is_due_after_a_fault_is_done_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_members_expiry_still_happens_after_an_exception_in_tick(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World()
     client = Client(world, "a", definition=definition())
     world.run()
@@ -852,7 +852,7 @@ def test_a_fault_in_one_group_keeps_no_other_from_its_topics(monkeypatch: pytest
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @pytest.mark.parametrize("how", ["OFFSET_OUT_OF_RANGE", "STALE_GROUP"])
-def test_a_leader_that_the_log_proves_wrong_begins_anew(
+def test_a_leader_reloads_a_group_when_the_log_contradicts_it(
     how: str, ordering: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     world = World({"t": 2, "dead": 1})
@@ -890,7 +890,7 @@ def test_a_leader_that_the_log_proves_wrong_begins_anew(
     assert world.retries() == {}
 
 
-def test_a_leader_that_would_settle_too_far_ahead_begins_anew() -> None:
+def test_a_leader_reloads_a_group_instead_of_settling_too_far_ahead() -> None:
     """That is no want of room, which would be waited for."""
     world = World({"t": 1}, StateLimits(max_settled_ahead=6))
     a = Client(world, "a", definition=definition(ordering=KEY, max_unacked=5))

@@ -151,7 +151,7 @@ class Administered(Model):
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
 @example(seed=4619)  # An owner that returned got records before its assignment.
-def test_any_run_in_which_the_group_changes(ordering: int, seed: int) -> None:
+def test_random_runs_with_group_changes_keep_the_invariants(ordering: int, seed: int) -> None:
     model = Administered(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
         model.turn()
@@ -162,7 +162,7 @@ def test_any_run_in_which_the_group_changes(ordering: int, seed: int) -> None:
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
-def test_any_run_with_a_leader_that_is_wrong(ordering: int, seed: int) -> None:
+def test_random_runs_with_a_mistaken_leader_keep_the_invariants(ordering: int, seed: int) -> None:
     model = Misled(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
         model.turn()
@@ -173,7 +173,7 @@ def test_any_run_with_a_leader_that_is_wrong(ordering: int, seed: int) -> None:
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
-def test_any_run_with_seeks(ordering: int, seed: int) -> None:
+def test_random_runs_with_seeks_keep_the_invariants(ordering: int, seed: int) -> None:
     model = Sought(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
         model.turn()
@@ -184,7 +184,7 @@ def test_any_run_with_seeks(ordering: int, seed: int) -> None:
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
-def test_any_run(ordering: int, seed: int) -> None:
+def test_random_runs_keep_the_invariants(ordering: int, seed: int) -> None:
     model = Model(seed, ordering)
     for _ in range(model.draw.randint(20, 250)):
         model.turn()
@@ -192,7 +192,7 @@ def test_any_run(ordering: int, seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_the_model_sees_retries_letters_and_losses() -> None:
+def test_random_runs_include_retries_dead_letters_and_losses() -> None:
     """Runs in which nothing happens prove nothing."""
     seen: Counter[str] = Counter()
     for seed in range(40):

@@ -14,7 +14,7 @@ def test_a_member_is_full_until_it_has_settled_the_oldest() -> None:
     assert (load.full(1), load.room(1_000)) == (False, 40)
 
 
-def test_its_handlers_are_never_idle_for_the_size_of_records() -> None:
+def test_the_byte_limit_never_leaves_a_handler_idle() -> None:
     load = Load(100, at_work=3)
     for in_flight in (1, 2, 3):
         assert not load.full(in_flight - 1)

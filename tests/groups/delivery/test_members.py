@@ -27,7 +27,7 @@ def seated(members: Members, one: Session, now: float = 0.0) -> Session:
     return one
 
 
-def test_a_stream_gets_a_seat_and_then_nothing_is_wanted() -> None:
+def test_a_stored_member_needs_no_further_change() -> None:
     members = Members(REJOIN)
     one = session("a", name="worker")
     assert members.arrive(one) == (None, False)
@@ -38,7 +38,7 @@ def test_a_stream_gets_a_seat_and_then_nothing_is_wanted() -> None:
     assert members.next_time() is None
 
 
-def test_who_comes_back_in_time_keeps_its_seat_and_its_records() -> None:
+def test_a_member_that_returns_in_time_keeps_its_seat_and_records() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     assert members.depart(one, 10.0, orderly=False)
@@ -51,7 +51,7 @@ def test_who_comes_back_in_time_keeps_its_seat_and_its_records() -> None:
     assert members.next_time() is None
 
 
-def test_who_does_not_loses_both() -> None:
+def test_a_member_that_returns_too_late_loses_its_seat_and_records() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     members.depart(one, 10.0, orderly=False)
@@ -89,7 +89,7 @@ def test_a_static_member_keeps_its_seat_longer_than_its_records() -> None:
     assert members.wanted() == ([], ["a"])
 
 
-def test_coming_back_after_the_grace_but_before_the_change() -> None:
+def test_a_return_after_the_grace_period_cancels_an_unproposed_removal() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     members.depart(one, 10.0, orderly=False)
@@ -98,7 +98,7 @@ def test_coming_back_after_the_grace_but_before_the_change() -> None:
     assert members.wanted() == ([], [])
 
 
-def test_coming_back_while_the_change_is_in_flight() -> None:
+def test_a_member_that_returns_while_its_removal_is_in_flight_joins_again() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     members.depart(one, 10.0, orderly=False)
@@ -112,7 +112,7 @@ def test_coming_back_while_the_change_is_in_flight() -> None:
     assert members.seats["a"].session is again
 
 
-def test_who_came_back_and_could_not_be_greeted_is_still_away() -> None:
+def test_a_member_that_disconnects_before_its_welcome_is_still_absent() -> None:
     members = Members(REJOIN)
     members.load(
         [("a", MemberRow("worker", fixed=False, grace_ms=1_500, joined_at_us=0))], 10.0, inherited=True
@@ -124,7 +124,7 @@ def test_who_came_back_and_could_not_be_greeted_is_still_away() -> None:
     assert members.next_time() == 10.0 + REJOIN
 
 
-def test_goodbye() -> None:
+def test_an_orderly_leave_removes_the_member_at_once() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     assert not members.depart(one, 10.0, orderly=True)
@@ -177,7 +177,7 @@ def test_a_member_that_becomes_static() -> None:
     assert members.wanted() == ([], [])
 
 
-def test_a_grace_is_no_shorter_than_what_a_stream_was_handed_is_kept() -> None:
+def test_the_grace_period_is_at_least_the_rejoin_time() -> None:
     assert Members(REJOIN).row_of(session("a", grace_ms=10)).grace_ms == 1_500
 
 
@@ -189,7 +189,7 @@ def test_a_client_of_protocol_0_has_no_grace() -> None:
     assert members.wanted() == ([], ["a"])
 
 
-def test_a_new_leader_waits_for_those_it_finds() -> None:
+def test_a_new_leader_waits_for_the_stored_members() -> None:
     members = Members(REJOIN)
     rows = [("a", MemberRow("", False, 1_500, 0)), ("b", MemberRow("", True, 60_000, 0))]
     assert members.load(rows, 100.0, inherited=True) == []
@@ -206,7 +206,7 @@ def test_a_new_leader_waits_for_those_it_finds() -> None:
     assert members.wanted() == ([], ["b"])
 
 
-def test_all_are_back() -> None:
+def test_a_member_counts_as_back_only_after_its_welcome() -> None:
     members = Members(REJOIN)
     members.load([("a", MemberRow("", False, 1_500, 0))], 100.0, inherited=True)
     back = session("a")
@@ -216,7 +216,7 @@ def test_all_are_back() -> None:
     assert members.all_back(100.0)
 
 
-def test_rows_read_anew() -> None:
+def test_a_reload_drops_removed_seats_and_lets_their_streams_join_again() -> None:
     """Seats that are gone take what was kept for them along; streams ask for a seat again."""
     members = Members(REJOIN)
     one, two = seated(members, session("a")), seated(members, session("b"))
@@ -227,7 +227,7 @@ def test_rows_read_anew() -> None:
     assert members.next_time() is None
 
 
-def test_rows_read_anew_keep_their_times() -> None:
+def test_a_reload_keeps_the_deadlines_of_absent_members() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     members.depart(one, 5.0, orderly=False)

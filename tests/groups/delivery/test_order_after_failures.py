@@ -70,7 +70,7 @@ def test_a_key_moves_to_another_member_only_after_its_ack_is_durable(fields, has
 
 
 @BY_KEY
-def test_a_key_goes_on_at_once_with_the_member_that_acked_it(fields):
+def test_the_member_that_acked_a_key_gets_its_next_record_at_once(fields):
     world, a = group(**fields)
     world.publish("t", 0, b"k", b"k")
     b = join(world, "b")

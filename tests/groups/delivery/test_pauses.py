@@ -45,7 +45,7 @@ def pauses(client: Client) -> list[tuple[int, int]]:
 
 
 @pytest.mark.parametrize("ordering", ORDERINGS)
-def test_at_the_end_of_the_log_nothing_stands_still(ordering: int) -> None:
+def test_max_unacked_pauses_no_partition_at_the_end_of_the_log(ordering: int) -> None:
     a = one(ordering, max_unacked=2)
     a.world.publish("t", 0, b"1", b"2")
     a.world.run()
@@ -62,7 +62,7 @@ def test_at_the_end_of_the_log_nothing_stands_still(ordering: int) -> None:
 
 
 @pytest.mark.parametrize("ordering", ORDERINGS)
-def test_members_without_credits_are_told_too(ordering: int) -> None:
+def test_members_without_credits_are_notified_of_a_pause(ordering: int) -> None:
     """Nobody asks for records, since each has what it can take."""
     a = one(ordering, max_unacked=2, credits=2)
     a.world.publish("t", 0, b"1", b"2")
@@ -73,7 +73,7 @@ def test_members_without_credits_are_told_too(ordering: int) -> None:
 
 
 @pytest.mark.parametrize("ordering", ORDERINGS)
-def test_one_that_comes_back_without_credits_is_told(ordering: int) -> None:
+def test_a_member_that_reconnects_without_credits_is_notified_of_a_pause(ordering: int) -> None:
     a = one(ordering, max_unacked=2)
     a.world.publish("t", 0, b"1", b"2", b"3")
     a.world.run()
@@ -86,7 +86,7 @@ def test_one_that_comes_back_without_credits_is_told(ordering: int) -> None:
     assert pauses(a) == [(MAX_UNACKED, 0)]
 
 
-def test_the_next_owner_hears_what_is_so_by_then() -> None:
+def test_the_next_owner_is_not_notified_of_a_pause_that_has_ended() -> None:
     """Why it stood still under the owner before is over, and nobody has asked for records since."""
     a = one(PARTITION, max_unacked=2)
     a.world.publish("t", 0, b"1", b"2", b"3")
@@ -101,7 +101,7 @@ def test_the_next_owner_hears_what_is_so_by_then() -> None:
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_who_waits_for_a_suspect_leaves_nothing_standing(ordering: int) -> None:
+def test_a_search_for_suspects_leaves_no_stale_pause(ordering: int) -> None:
     """A partition whose end is found where only suspects are looked for: it is said to go on all the same."""
     world = World({"s": 1, "t": 1})
     a = Client(world, "a", definition=definition(["s", "t"], ordering=ordering, max_unacked=2))
@@ -143,7 +143,7 @@ def full(ordering: int = KEY, place: Place = A, **fields: Any) -> Client:
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_who_comes_while_there_is_no_room_is_told(ordering: int) -> None:
+def test_a_member_that_joins_during_a_storage_pause_is_notified(ordering: int) -> None:
     a = full(ordering)
     b = Client(a.world, "b", definition=a.start["definition"])
     while a.world.queue:
@@ -154,7 +154,7 @@ def test_who_comes_while_there_is_no_room_is_told(ordering: int) -> None:
     assert pauses(a) == pauses(b) == [(STORAGE, 0), GOES_ON]
 
 
-def test_when_there_is_room_the_bound_is_told_again() -> None:
+def test_the_max_unacked_pause_is_reported_again_when_the_storage_pause_ends() -> None:
     a = full(NONE, place=B, max_unacked=2)
     assert pauses(a) == [(MAX_UNACKED, 0), (STORAGE, 1)]
     a.world.advance(3)
@@ -163,7 +163,7 @@ def test_when_there_is_room_the_bound_is_told_again() -> None:
     assert pauses(a)[2:] == [(MAX_UNACKED, 0)]
 
 
-def test_the_bound_does_not_speak_over_the_want_of_room() -> None:
+def test_a_storage_pause_takes_precedence_over_a_max_unacked_pause() -> None:
     """Somebody has to make room: that delivery reaches its bound besides, or leaves it, changes nothing."""
     a = full(NONE, max_unacked=3)
     a.world.publish("t", 0, b"n")
@@ -174,14 +174,14 @@ def test_the_bound_does_not_speak_over_the_want_of_room() -> None:
     assert pauses(a) == [(STORAGE, 0), GOES_ON]
 
 
-def test_a_seek_past_a_record_that_waits_for_room_is_told() -> None:
+def test_a_seek_past_a_pending_dead_letter_ends_the_storage_pause() -> None:
     a = full()
     a.world.seek("t", 0, 1)
     assert pauses(a)[-1] == GOES_ON
 
 
 @pytest.mark.parametrize("fate", ["lost", "dropped"])
-def test_what_rows_say_of_a_dead_letter_is_told(fate: str) -> None:
+def test_a_storage_pause_ends_although_the_dead_letters_answer_was_lost(fate: str) -> None:
     """The answer that would have is lost."""
     a = full()
     a.world.advance(0.5, running=False)
@@ -192,7 +192,7 @@ def test_what_rows_say_of_a_dead_letter_is_told(fate: str) -> None:
     assert pauses(a) == [(STORAGE, 0), GOES_ON]
 
 
-def test_a_definition_without_dead_letters_needs_no_room() -> None:
+def test_removing_the_dead_letter_topic_ends_the_storage_pause() -> None:
     a = full()
     a.world.define(ordering=KEY, retry=bus_pb2.RetryPolicy(max_attempts=0))
     a.world.settle_down()
@@ -201,7 +201,7 @@ def test_a_definition_without_dead_letters_needs_no_room() -> None:
     assert pauses(a)[-1] == GOES_ON
 
 
-def test_charges_that_are_taken_back_need_no_room() -> None:
+def test_withdrawn_charges_end_the_storage_pause() -> None:
     a = full()
     a.world.advance(2, running=False)
     a.world.step(LimitExceededError("too many failed records")) if a.world.queue else None

@@ -70,7 +70,7 @@ class RebalancingGroup:
         return "".join(self.flows[key].owner or "-" for key in P)
 
 
-def test_the_first_member_opens_and_owns_everything() -> None:
+def test_the_first_member_opens_and_owns_all_partitions() -> None:
     world = RebalancingGroup()
     world.join("a")
     op = world.change()
@@ -82,7 +82,7 @@ def test_the_first_member_opens_and_owns_everything() -> None:
     assert world.collect() is None
 
 
-def test_what_waits_goes_with_the_next_operation() -> None:
+def test_joins_during_a_reshape_go_into_the_next_one() -> None:
     world = RebalancingGroup()
     world.join("a")
     world.review()
@@ -99,7 +99,7 @@ def test_what_waits_goes_with_the_next_operation() -> None:
     assert sorted(world.owners()) == sorted("aabc")
 
 
-def test_what_nothing_is_leased_of_moves_at_once() -> None:
+def test_partitions_without_leases_move_at_once() -> None:
     world = RebalancingGroup()
     world.join("a")
     world.change()
@@ -135,7 +135,7 @@ def test_a_partition_drains_before_it_moves() -> None:
     assert world.rebalance.next_time(0.0) is None
 
 
-def test_a_hand_over_that_is_done_changes_no_other() -> None:
+def test_a_finished_hand_over_does_not_change_a_pending_one() -> None:
     """Two members give up; when one is done the other is asked for what it was asked for."""
     world = RebalancingGroup()
     world.join("a", "b")
@@ -152,7 +152,7 @@ def test_a_hand_over_that_is_done_changes_no_other() -> None:
     assert set(world.rebalance.draining) == {asked[1]}
 
 
-def test_who_is_asked_in_vain_is_told() -> None:
+def test_a_withdrawn_revocation_is_reported_to_the_owner() -> None:
     world = RebalancingGroup()
     world.join("a")
     world.change()
@@ -169,7 +169,7 @@ def test_who_is_asked_in_vain_is_told() -> None:
     assert world.owners() == "aaaa"
 
 
-def test_what_is_on_its_way_holds_up_its_partition_only() -> None:
+def test_a_settlement_in_flight_delays_only_its_own_partition() -> None:
     world = RebalancingGroup()
     world.join("a")
     world.change()
@@ -182,7 +182,7 @@ def test_what_is_on_its_way_holds_up_its_partition_only() -> None:
     assert [o.partition for o in op.owners] == [3]
 
 
-def test_partitions_of_who_is_gone_move_at_once() -> None:
+def test_partitions_of_a_departed_member_move_at_once() -> None:
     world = RebalancingGroup()
     world.join("a", "b")
     world.change()
@@ -195,7 +195,7 @@ def test_partitions_of_who_is_gone_move_at_once() -> None:
     assert world.owners() == "aaaa"
 
 
-def test_who_is_away_keeps_its_partitions() -> None:
+def test_a_disconnected_member_keeps_its_partitions_until_the_rejoin_time() -> None:
     world = RebalancingGroup()
     world.join("a", "b")
     world.change()
@@ -210,7 +210,7 @@ def test_who_is_away_keeps_its_partitions() -> None:
     assert world.owners() == "aaaa" != before
 
 
-def test_what_is_leased_of_who_is_away_waits_for_its_return() -> None:
+def test_partitions_of_a_disconnected_static_member_move_only_after_the_rejoin_time() -> None:
     """It cannot be told, and what it holds may be known to itself alone."""
     world = RebalancingGroup()
     world.join("a", grace_ms=60_000)
@@ -227,7 +227,7 @@ def test_what_is_leased_of_who_is_away_waits_for_its_return() -> None:
     assert world.owners() == "aabb"
 
 
-def test_moving() -> None:
+def test_partitions_count_as_moving_until_the_reshape_is_applied() -> None:
     world = RebalancingGroup()
     world.join("a")
     world.review()

@@ -29,7 +29,7 @@ def check(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_scenario(path: Path) -> None:
+def test_each_scenario_gives_its_recorded_output(path: Path) -> None:
     if os.environ.get("HOLDFAST_REWRITE_SCENARIOS"):
         path.write_text(play(path))
     check(path)

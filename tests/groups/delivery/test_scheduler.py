@@ -55,7 +55,7 @@ def refusal(nacked: Nacked) -> type[Exception] | None:
 # -- queues ------------------------------------------------------------------------
 
 
-def test_a_key_has_one_record_out_whoever_asks() -> None:
+def test_a_key_has_one_record_in_flight_across_all_members() -> None:
     w = keyed()
     a, b = w.member("a"), w.member("b")
     w.append(b"k", b"l", b"k", b"", b"", b"l")
@@ -114,7 +114,7 @@ def test_a_release_costs_nothing_and_comes_first() -> None:
     assert [(it.offset, it.attempts) for it in unpack(fetched)] == [(0, 0), (2, 0)]
 
 
-def test_what_goes_round_and_round_is_charged() -> None:
+def test_too_many_releases_of_a_record_count_as_a_failure() -> None:
     w = keyed()
     a = w.member("a", credits=10_000)
     w.append(b"k")
@@ -124,7 +124,7 @@ def test_what_goes_round_and_round_is_charged() -> None:
         assert (nacked.charge is not None) == (time == MOST_RELEASES)
 
 
-def test_parked_keys_wait_until_they_are_let_go() -> None:
+def test_a_parked_key_waits_until_its_park_ends() -> None:
     w = keyed()
     a = w.member("a")
     w.append(b"k", b"l", b"k", b"l")
@@ -144,7 +144,7 @@ def test_parked_keys_wait_until_they_are_let_go() -> None:
     assert (row.state, row.due_us, row.attempts) == (State.PARKED_FOR_GOOD, NEVER_US, 0)
 
 
-def test_a_record_without_attempts_left_dies_and_its_key_queue_goes_on() -> None:
+def test_an_exhausted_record_is_dead_lettered_and_its_key_continues() -> None:
     w = keyed(max_attempts=2, dead_letter_topic="dead")
     a = w.member("a")
     w.append(b"k", b"k")
@@ -155,7 +155,7 @@ def test_a_record_without_attempts_left_dies_and_its_key_queue_goes_on() -> None
     assert w.offsets(a) == [1]
 
 
-def test_fewer_attempts_than_before_make_records_die_and_more_let_them_live() -> None:
+def test_changing_max_attempts_applies_to_records_that_already_failed() -> None:
     w = keyed(max_attempts=3, dead_letter_topic="dead")
     a = w.member("a")
     w.append(b"k", b"l")
@@ -173,7 +173,7 @@ def test_fewer_attempts_than_before_make_records_die_and_more_let_them_live() ->
     assert dying[0].queue_id == queue_id_of(b"k")
 
 
-def test_a_key_queue_never_follows_the_floor() -> None:
+def test_a_key_stays_blocked_until_the_lease_of_a_trimmed_record_ends() -> None:
     """Retention takes a leased record: its queue is free when the lease ends, not before."""
     w = keyed()
     a, b = w.member("a"), w.member("b")
@@ -189,7 +189,7 @@ def test_a_key_queue_never_follows_the_floor() -> None:
     assert w.offsets(b) == [2]
 
 
-def test_a_seek_forgets_everything_but_who_works_on_which_key() -> None:
+def test_a_seek_keeps_keys_blocked_while_their_records_are_leased() -> None:
     w = keyed()
     a, b = w.member("a"), w.member("b")
     w.append(b"k", b"l", b"", b"k")
@@ -206,7 +206,7 @@ def test_a_seek_forgets_everything_but_who_works_on_which_key() -> None:
 
 @pytest.mark.parametrize("make", [keyed, pooled])
 @pytest.mark.parametrize("cause", [log_pb2.RETRY_CAUSE_NACK, log_pb2.RETRY_CAUSE_LOST])
-def test_what_was_due_before_the_leader_began_is_found_by_whoever_asks(
+def test_a_new_leader_delivers_overdue_retries_on_the_first_fetch(
     make: type, cause: log_pb2.RetryCause
 ) -> None:
     """Nothing else happens: who is told that there is nothing does not ask again."""
@@ -222,7 +222,7 @@ def test_what_was_due_before_the_leader_began_is_found_by_whoever_asks(
     assert w.fetched(b) is None
 
 
-def test_rows_of_a_group_that_was_not_by_key_find_their_key_queues() -> None:
+def test_retries_stored_without_key_ordering_join_their_key_queues() -> None:
     w = pooled()
     a = w.member("a")
     w.append(b"k", b"k", b"l")
@@ -240,7 +240,7 @@ def test_rows_of_a_group_that_was_not_by_key_find_their_key_queues() -> None:
 # -- partitions in order ----------------------------------------------------------
 
 
-def test_everything_behind_a_nack_is_void() -> None:
+def test_a_nack_voids_the_later_leases_of_its_partition() -> None:
     w = in_order()
     a = w.member("a", credits=8)
     w.append(*[b"k"] * 10)
@@ -285,7 +285,7 @@ def test_a_parked_record_stops_its_partition_and_says_so() -> None:
     assert w.group.effects[-1] == PauseChanged(w.flow, None)
 
 
-def test_cumulative_acks_and_the_next_owner() -> None:
+def test_the_next_owner_continues_after_a_cumulative_ack() -> None:
     w = in_order()
     a, b = w.member("a"), w.member("b")
     w.append(*[b"k"] * 6)
@@ -298,7 +298,7 @@ def test_cumulative_acks_and_the_next_owner() -> None:
     assert refusal(w.flow.nack(a, 0, 4)) is LeaseExpiredError
 
 
-def test_what_retention_took_of_a_run_is_not_settled_once_more() -> None:
+def test_trimmed_offsets_of_a_run_are_not_settled_again() -> None:
     w = in_order()
     a = w.member("a")
     w.append(b"", b"")
@@ -311,7 +311,7 @@ def test_what_retention_took_of_a_run_is_not_settled_once_more() -> None:
     assert (w.flow.window.floor, a.in_flight) == (4, 1)
 
 
-def test_what_a_transaction_holds_stops_the_next_owner() -> None:
+def test_records_in_a_transaction_block_the_next_owner() -> None:
     w = in_order()
     a, b = w.member("a"), w.member("b")
     w.append(*[b"k"] * 5)
@@ -328,7 +328,7 @@ def test_what_a_transaction_holds_stops_the_next_owner() -> None:
     assert w.offsets(b) == [2, 3, 4]
 
 
-def test_what_a_transaction_gives_back_behind_a_nack_is_void_too() -> None:
+def test_records_that_a_transaction_returns_behind_a_nack_are_redelivered() -> None:
     w = in_order()
     a = w.member("a")
     w.append(*[b"k"] * 5)
@@ -342,7 +342,7 @@ def test_what_a_transaction_gives_back_behind_a_nack_is_void_too() -> None:
     assert w.offsets(a) == [2, 3, 4]
 
 
-def test_in_order_nothing_overtakes_a_transaction_that_a_member_has_let_go_of() -> None:
+def test_no_record_overtakes_a_transaction_after_a_release() -> None:
     w = in_order()
     a = w.member("a")
     w.append(*[b"k"] * 2)
@@ -358,7 +358,7 @@ def test_in_order_nothing_overtakes_a_transaction_that_a_member_has_let_go_of() 
     assert w.offsets(a) == [1, 2]
 
 
-def test_what_lies_behind_a_record_that_failed_is_void_though_it_was_settled_meanwhile() -> None:
+def test_a_nack_voids_later_leases_even_if_its_record_was_settled_meanwhile() -> None:
     """Its member was not told, and has dropped all that it was sent behind it."""
     w = in_order()
     a = w.member("a")
@@ -383,7 +383,7 @@ def test_what_lies_behind_a_record_that_failed_is_void_though_it_was_settled_mea
     assert w.offsets(a) == [4, 5]
 
 
-def test_what_is_said_of_an_earlier_delivery_voids_nothing() -> None:
+def test_a_nack_under_an_earlier_lease_voids_nothing() -> None:
     """A member drops what comes before its nack is answered, and says so; by then it may have it again."""
     w = in_order()
     a = w.member("a")
@@ -397,7 +397,7 @@ def test_what_is_said_of_an_earlier_delivery_voids_nothing() -> None:
 
 
 @pytest.mark.parametrize("make", [keyed, in_order, pooled])
-def test_what_a_member_lets_go_of_during_a_transaction_is_handed_out_again(make: type) -> None:
+def test_records_released_during_a_transaction_are_redelivered(make: type) -> None:
     """It does not know what became of the transaction, and gives its records back."""
     w = make()
     a = w.member("a")
@@ -450,7 +450,7 @@ def test_a_transaction_takes_all_or_nothing(make: type) -> None:
 
 
 @pytest.mark.parametrize("make", [keyed, in_order, pooled])
-def test_a_charge_that_is_not_made_leaves_the_record_as_it_was(make: type) -> None:
+def test_a_withdrawn_charge_leaves_the_attempts_unchanged(make: type) -> None:
     w = make()
     a = w.member("a")
     w.append(b"k", b"")
@@ -465,7 +465,7 @@ def test_a_charge_that_is_not_made_leaves_the_record_as_it_was(make: type) -> No
 
 
 @pytest.mark.parametrize("make", [keyed, in_order, pooled])
-def test_after_a_reload_the_rows_decide(make: type) -> None:
+def test_a_reload_takes_the_attempts_from_the_stored_rows(make: type) -> None:
     """Of two failures one is in the log: the other is still to be proposed, or forgotten."""
     w = make()
     a = w.member("a")
@@ -518,7 +518,7 @@ def test_the_first_records_of_the_dead_are_charged_the_others_not() -> None:
     assert w.group.search.aside is None
 
 
-def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
+def test_one_busy_member_is_drained_so_that_it_can_take_a_suspect() -> None:
     w = keyed()
     a, b, c = w.member("a", credits=1), w.member("b", credits=3), w.member("c", credits=1)
     w.append(*(b"%d" % n for n in range(8)))
@@ -546,7 +546,7 @@ def test_one_busy_member_is_set_aside_until_it_is_idle() -> None:
     assert w.group.search.aside is c
 
 
-def test_an_idle_member_relieves_the_one_that_is_set_aside() -> None:
+def test_an_idle_member_takes_the_suspect_and_frees_the_draining_member() -> None:
     w = keyed(**TWO_ATTEMPTS)
     dead, busy = w.member("dead", credits=1), w.member("busy")
     w.append(b"0", b"1")
@@ -571,7 +571,7 @@ def test_the_owner_takes_its_own_suspects() -> None:
     assert w.offsets(a) == [1, 2, 3]
 
 
-def test_silence_spares_what_was_extended() -> None:
+def test_extended_leases_survive_a_members_silence() -> None:
     w = pooled()
     a, b = w.member("a", concurrency=1), w.member("b")
     w.append(*[b""] * 5)
@@ -606,7 +606,7 @@ def test_only_the_oldest_leases_go_when_their_time_is_over() -> None:
 # -- holding ----------------------------------------------------------------------
 
 
-def test_what_a_member_still_works_on_stays_its_own_under_a_new_leader() -> None:
+def test_claimed_records_stay_with_their_member_under_a_new_leader() -> None:
     w = keyed()
     a = w.member("a")
     w.append(b"k", b"l", b"k", b"m")
@@ -645,7 +645,7 @@ def test_in_order_no_claim_behind_an_undecided_transaction_is_kept(commits: bool
     assert w.offsets(after) == ([2, 3] if commits else [1, 2, 3])
 
 
-def test_claims_beyond_what_may_be_unacked_are_kept() -> None:
+def test_claims_beyond_max_unacked_are_kept() -> None:
     """The leader before heard acks that never became durable, and handed out what they made room for."""
     for make in (keyed, pooled, in_order):
         w = make(max_unacked=2)
@@ -664,7 +664,7 @@ def test_claims_beyond_what_may_be_unacked_are_kept() -> None:
         assert w.offsets(a) == []
 
 
-def test_a_key_queue_of_several_claims_is_free_once_all_have_ended() -> None:
+def test_a_key_with_several_claims_is_free_once_all_have_ended() -> None:
     """Of one member or of several: the leader before heard acks that never became durable, and went on."""
     for first_fails in (False, True):
         w = keyed()
@@ -696,7 +696,7 @@ def test_a_claim_of_a_key_that_was_handed_out_anew_is_refused() -> None:
     assert w.offsets(a) == [1]
 
 
-def test_what_was_kept_and_given_back_is_delivered_once() -> None:
+def test_a_claimed_and_then_released_record_is_delivered_once() -> None:
     for make in (keyed, pooled, in_order):
         w = make()
         w.append(b"k", b"", b"")
@@ -713,7 +713,7 @@ def test_what_was_kept_and_given_back_is_delivered_once() -> None:
 
 
 @pytest.mark.parametrize("make", [keyed, in_order, pooled])
-def test_at_the_bound_it_stands_still_and_says_so(make: type) -> None:
+def test_delivery_pauses_at_max_unacked_and_reports_it(make: type) -> None:
     w = make(max_unacked=4)
     a = w.member("a")
     w.append(b"k", b"k", b"l", b"l")
@@ -762,7 +762,7 @@ def test_credits_are_never_exceeded_and_a_pause_takes_them_all() -> None:
     assert w.fetched(a) is None
 
 
-def test_a_hot_key_is_looked_through_in_steps() -> None:
+def test_the_backlog_of_a_hot_key_is_scanned_in_steps() -> None:
     w = keyed(max_unacked=200_000)
     a = w.member("a")
     for _ in range(10):
@@ -779,7 +779,7 @@ def test_a_hot_key_is_looked_through_in_steps() -> None:
     assert w.flow.key_queues.deferred == 39_999
 
 
-def test_a_vanished_partition_is_told() -> None:
+def test_a_deleted_partition_is_reported() -> None:
     w = pooled()
     a = w.member("a")
     w.append(b"")
@@ -820,7 +820,7 @@ def test_whole_batches_go_byte_for_byte(make: type) -> None:
     assert fetched.lease == a.lease == 1
 
 
-def test_a_sparse_batch_is_what_was_picked_and_no_more() -> None:
+def test_a_sparse_batch_holds_only_the_selected_records() -> None:
     w = keyed()
     a = w.member("a", credits=2)
     headers = [[("h", b"1")], [], [("i", b"2"), ("j", b"3")], []]
@@ -845,7 +845,7 @@ def test_a_sparse_batch_is_what_was_picked_and_no_more() -> None:
     assert decode_batch(picked.batch).keys == [b"", b"m"]
 
 
-def test_a_message_has_room_for_so_many_bytes_and_one_record_at_least() -> None:
+def test_a_message_respects_its_byte_limit_but_holds_at_least_one_record() -> None:
     w = keyed()
     a = w.member("a")
     w.append(*(b"%d" % n for n in range(10)), size=1_000)
@@ -869,7 +869,7 @@ def test_a_small_part_of_a_large_batch_is_cut_out() -> None:
     assert [(it.first, it.last) for _, slices in fetched.whole for it in slices] == [(3, 8)], "more than half"
 
 
-def test_a_client_of_old_is_sent_stored_batches_only() -> None:
+def test_an_old_client_is_sent_only_whole_stored_batches() -> None:
     w = keyed()
     a = w.member("a", whole_only=True)
     stored = w.append(b"k", b"k", b"l", b"m")
@@ -926,7 +926,7 @@ def test_further_parts_of_a_large_batch_come_from_the_cache(monkeypatch: pytest.
 # -- turns, damage ----------------------------------------------------------------
 
 
-def test_flows_take_turns() -> None:
+def test_partitions_are_served_round_robin() -> None:
     w = ScheduledGroup(defined(Ordering.NONE), count=3)
     a = w.member("a")
     for number in range(3):
@@ -966,7 +966,7 @@ def test_a_damaged_batch_is_not_handed_out_nor_passed_over(make: type) -> None:
 # -- the cache --------------------------------------------------------------------
 
 
-def test_the_cache_keeps_what_was_used_last_within_its_bound() -> None:
+def test_the_cache_evicts_the_least_recently_used_batch() -> None:
     w = keyed()
     for _ in range(20):
         w.append(b"k", b"l", size=1_000)

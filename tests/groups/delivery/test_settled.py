@@ -104,7 +104,7 @@ def test_a_window_without_gaps_holds_no_bits() -> None:
 
 @pytest.mark.slow
 @given(st.sets(st.integers(0, 60)), st.integers(0, 5))
-def test_runs_mean_the_same_offsets_there_and_back(offsets: set[int], split: int) -> None:
+def test_offsets_round_trip_through_runs(offsets: set[int], split: int) -> None:
     ranges = ranges_from(sorted(offsets))
     base, runs = runs_of(ranges)
     assert ranges_of(base, runs) == ranges
@@ -211,7 +211,7 @@ def test_delivery_order_is_that_of_the_leases() -> None:
     assert in_delivery_order(held, 5) == [(0, 0), (0, 1), (1, 5), (1, 6), (0, 10)]
 
 
-def test_ages_say_what_has_lasted_too_long_with_few_marks() -> None:
+def test_ages_finds_expired_leases_in_bounded_memory() -> None:
     ages, longest = Ages(), 64.0
     for lease in range(1, 10_001):
         ages.note(lease, lease * 0.01, longest)

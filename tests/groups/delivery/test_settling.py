@@ -77,7 +77,7 @@ def charge(offset: int, key: PartitionKey = K, receipt: Receipt | None = None) -
     return Charge(key, offset, NACK, queue_id=5, error="no", receipt=receipt)
 
 
-def test_one_operation_takes_all_that_waits() -> None:
+def test_one_operation_takes_all_pending_settlements() -> None:
     s = settling()
     s.settle(K, [(3, 5), (9, 10)], 0.0)
     s.settle(L, [(0, 1)], 0.001)
@@ -100,7 +100,7 @@ def test_one_operation_takes_all_that_waits() -> None:
     assert s.idle
 
 
-def test_what_somebody_waits_for_waits_less() -> None:
+def test_an_awaited_settlement_uses_the_shorter_delay() -> None:
     s = settling()
     s.settle(K, [(0, 1)], 0.0)
     s.hurry()
@@ -115,7 +115,7 @@ def test_what_somebody_waits_for_waits_less() -> None:
     assert quick.due_at == SHORT, "and never longer"
 
 
-def test_one_is_in_flight_and_the_rest_gathers() -> None:
+def test_settlements_accumulate_while_an_operation_is_in_flight() -> None:
     s = settling()
     s.settle(K, [(0, 1)], 0.0)
     assert collect(s) is not None
@@ -127,7 +127,7 @@ def test_one_is_in_flight_and_the_rest_gathers() -> None:
     assert offsets(op_of(collect(s)).flows[0]) == {1}
 
 
-def test_enough_does_not_wait_for_company() -> None:
+def test_enough_charges_are_proposed_without_a_delay() -> None:
     s = settling()
     for offset in range(ENOUGH_CHARGES):
         assert s.due_at in (None, 2.0 + DELAY)
@@ -135,7 +135,7 @@ def test_enough_does_not_wait_for_company() -> None:
     assert s.due_at == 2.0
 
 
-def test_a_floor_says_what_lies_below_it() -> None:
+def test_a_floor_replaces_the_runs_below_it() -> None:
     s = settling()
     s.settle(K, [(0, 5_000), (5_002, 5_003)], 0.0)
     s.floor(K, 5_000, 0.0)
@@ -160,7 +160,7 @@ def test_the_floor_may_be_all_there_is() -> None:
     st.integers(1, 12),
     st.data(),
 )
-def test_everything_goes_once_whatever_the_bounds(
+def test_every_offset_is_settled_with_any_operation_size(
     rounds: list[set[int]], most: int, data: st.DataObject
 ) -> None:
     """Against a set: every offset is sent until it was settled, receipts end when their offsets are in."""
@@ -255,7 +255,7 @@ def test_an_unknown_outcome_charges_once() -> None:
     assert s.idle
 
 
-def test_partitions_that_move_wait() -> None:
+def test_settlements_of_moving_partitions_wait() -> None:
     s = settling()
     s.settle(K, [(0, 1)], 0.0)
     s.charge(charge(3), 0.0)
@@ -272,7 +272,7 @@ def test_partitions_that_move_wait() -> None:
     assert flow.retries[0].offset == 3
 
 
-def test_what_is_not_wanted_any_more() -> None:
+def test_forgotten_partitions_are_left_out_and_reported_as_lost() -> None:
     s = settling()
     ended: list[int] = []
     receipt = Receipt(lambda _: ended.append(1))
@@ -289,7 +289,7 @@ def test_what_is_not_wanted_any_more() -> None:
     assert [lost[:3] for lost in receipt.lost] == [(K, 0, 0), (K, 3, 3)]
 
 
-def test_one_charge_of_a_record_at_a_time() -> None:
+def test_an_operation_charges_a_record_only_once() -> None:
     s = settling()
     s.charge(charge(3), 0.0)
     s.charge(charge(3), 0.0)
@@ -367,7 +367,7 @@ def test_dead_letters_that_wait_for_room_are_not_made_with_every_operation() -> 
     assert made == [3]
 
 
-def test_without_room_all_but_dead_letters_goes() -> None:
+def test_a_full_disk_delays_only_dead_letters() -> None:
     s = settling()
     s.settle(K, [(0, 1)], 0.0)
     s.charge(charge(3), 0.0)
@@ -403,7 +403,7 @@ def test_a_dead_letter_topic_that_is_gone_parks_the_record() -> None:
     assert not item.HasField("delay_ms")
 
 
-def test_taking_charges_back() -> None:
+def test_withdrawn_charges_are_not_proposed() -> None:
     s = settling()
     s.charge(charge(3), 0.0)
     s.settle(K, [(0, 1)], 0.0)
@@ -416,7 +416,9 @@ def test_taking_charges_back() -> None:
     st.one_of(st.none(), st.integers(0, 9_000)),
     st.integers(1, 20),
 )
-def test_portions(offsets_in: set[int], floor: int | None, limit: int) -> None:
+def test_a_portion_taken_in_pieces_keeps_its_floor_and_offsets(
+    offsets_in: set[int], floor: int | None, limit: int
+) -> None:
     """Taken bit by bit a portion is what it was; the floor goes first, and covers what lies below."""
     portion = Portion(floor, chunks_of((n, n + 1) for n in offsets_in))
     seen: set[int] = set()

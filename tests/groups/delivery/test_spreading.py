@@ -26,7 +26,7 @@ def finish(world, handlers):
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 @pytest.mark.parametrize(("calls", "credits"), [(1, 2), (2, 4), (1, 50)])
-def test_free_places_are_filled_before_any_prefetch(ordering, calls, credits):
+def test_free_slots_are_filled_before_any_prefetch(ordering, calls, credits):
     world, handlers = group(ordering, 3, own_topics=True, concurrency=calls, credits=credits)
     publish(world, 3 * calls)
     assert [len(each.handed) for each in handlers] == [calls] * 3

@@ -61,7 +61,7 @@ def check(members: set[str], partitions: list[PartitionKey], before: Owners) -> 
     return after
 
 
-def test_the_bound_itself() -> None:
+def test_least_moves_agrees_with_a_brute_force_count() -> None:
     """The dynamic programme against all choices of who has the larger share, where they can be counted."""
     draw = random.Random(7)
     for _ in range(200):
@@ -83,7 +83,9 @@ def test_the_bound_itself() -> None:
     st.dictionaries(st.integers(1, 6), st.integers(1, 120), min_size=1, max_size=5),
     st.integers(0, 2**32),
 )
-def test_any_owners_before(members: int, topics: dict[int, int], seed: int) -> None:
+def test_random_previous_owners_give_a_balanced_minimal_assignment(
+    members: int, topics: dict[int, int], seed: int
+) -> None:
     """Previous owners drawn at random, lopsided, some of them gone, some partitions new or gone."""
     draw = random.Random(seed)
     names = [f"m{i:03}" for i in range(members)]
@@ -129,7 +131,7 @@ def test_a_hundred_members() -> None:
     assert {again[key] for key in moved} == {"m100"}
 
 
-def test_the_same_whatever_the_order() -> None:
+def test_the_assignment_does_not_depend_on_the_input_order() -> None:
     members = [f"m{i}" for i in range(7)]
     partitions = all_of({1: 20, 2: 11})
     before = {key: members[key[1] % 3] for key in partitions}
@@ -154,6 +156,6 @@ def test_topics_are_spread() -> None:
 
 
 @pytest.mark.parametrize("members", [set(), {"a"}])
-def test_next_to_nothing(members: set[str]) -> None:
+def test_no_members_or_no_partitions_give_an_empty_assignment(members: set[str]) -> None:
     assert share_out(members, [], {(1, 0): "a"}) == {}
     assert share_out(members, [(1, 0)], {}) == dict.fromkeys([(1, 0)] if members else [], "a")

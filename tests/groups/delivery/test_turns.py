@@ -21,7 +21,7 @@ def test_an_append_wakes_one_member_of_many(ordering: int) -> None:
     assert sum(each.looks for each in sleepers) <= 3 * 20, "it looks again after each record; others sleep"
 
 
-def test_as_many_are_woken_as_there_is_work_for() -> None:
+def test_an_append_wakes_only_as_many_members_as_it_has_work_for() -> None:
     world, sleepers = group(KEY, 20, credits=2)
     world.publish("t", 0, *(b"%d" % n for n in range(10)))
     world.run()
@@ -30,7 +30,7 @@ def test_as_many_are_woken_as_there_is_work_for() -> None:
 
 
 @pytest.mark.parametrize("does", ["leaves", "pauses", "sends", "dies"])
-def test_a_member_that_does_something_else_passes_its_turn_on(does: str) -> None:
+def test_a_woken_member_that_cannot_fetch_wakes_the_next_one(does: str) -> None:
     world, sleepers = group(KEY, 3)
     world.publish("t", 0, b"k")
     called, other, _ = sleepers
@@ -51,7 +51,7 @@ def test_a_member_that_does_something_else_passes_its_turn_on(does: str) -> None
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 @pytest.mark.parametrize("seed", range(40))
-def test_nobody_sleeps_who_would_be_given_something(ordering: int, seed: int) -> None:
+def test_no_member_sleeps_while_records_are_available_to_it(ordering: int, seed: int) -> None:
     draw = random.Random(seed)
     world, sleepers = group(ordering, 5, credits=3, concurrency=2)
     for _ in range(60):

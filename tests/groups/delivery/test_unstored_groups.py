@@ -39,7 +39,7 @@ def test_at_the_first_level_a_change_of_a_topic_ends_no_stream():
     assert (client.error, len(client.handed)) == (None, 2)
 
 
-def test_a_newcomer_may_add_a_topic_before_the_group_has_heard_of_the_rise():
+def test_a_new_member_may_add_a_topic_before_the_group_notices_the_level_rise():
     world, first = unstored()
     world.create("u")
     world.level = LATEST

@@ -90,7 +90,7 @@ async def rest(bus: holdfast.Client, group: str, count: int) -> list[tuple[int, 
 
 
 @pytest.mark.slow
-async def test_acks_under_leases_that_are_another_s_or_over(tmp_path: Path) -> None:
+async def test_acks_under_foreign_or_expired_leases_are_refused(tmp_path: Path) -> None:
     async with asyncio.timeout(2 * PATIENCE), single(tmp_path, SkippingClock()) as node, client(node) as bus:
         await fill(bus)
         owner = Raw(node, "owner", definition=BY_KEY, concurrency=1, credits=2)
@@ -205,7 +205,7 @@ async def test_a_transaction_that_is_too_large_leaves_its_records_with_the_membe
         assert sum(part.records for part in await bus.lag("g")) == 1
 
 
-async def test_a_redrive_that_would_go_round(tmp_path: Path) -> None:
+async def test_a_redrive_loop_is_refused_unless_forced(tmp_path: Path) -> None:
     async with asyncio.timeout(PATIENCE), single(tmp_path) as node, client(node) as bus:
         await fill(bus, 1)
         await bus.create_topic("dead")

@@ -16,7 +16,7 @@ RETRY = Retry(initial=0.01, maximum=0.01)
 
 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
-async def test_members_go_on_where_their_group_was_sent(ordering: str) -> None:
+async def test_running_members_continue_at_the_position_of_a_seek(ordering: str) -> None:
     async with holdfast.testing.embedded() as bus, asyncio.timeout(60):
         await bus.create_topic("t")
         await bus.publish_many("t", [b"%d" % n for n in range(100)], keys=[b"%d" % n for n in range(100)])
@@ -62,7 +62,7 @@ async def test_a_group_is_redefined_under_its_members() -> None:
                 await asyncio.sleep(0.02)
 
 
-async def test_what_is_parked_is_listed_and_comes_back_when_it_is_restored() -> None:
+async def test_parked_records_are_listed_and_redelivered_after_a_restore() -> None:
     async with holdfast.testing.embedded() as bus, asyncio.timeout(60):
         await bus.create_topic("t")
         await bus.publish_many("t", [b"a", b"b", b"c"], keys=[b"a", b"b", b"c"])

@@ -20,7 +20,7 @@ def _json(holdfast: Holdfast, *arguments: str) -> Any:
 
 
 @pytest.mark.slow
-def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
+def test_a_group_is_created_described_changed_and_deleted(alone: Holdfast) -> None:
     assert "create one: holdfast group create NAME" in alone("group", "list").stderr
     alone("topic", "create", "orders", "-p", "2")
     alone("topic", "create", "orders.dead")
@@ -81,7 +81,7 @@ def test_a_filter_is_listed_and_removed(alone: Holdfast) -> None:
 
 
 @pytest.mark.slow
-def test_what_people_see(alone: Holdfast) -> None:
+def test_the_text_output_describes_a_group(alone: Holdfast) -> None:
     alone("topic", "create", "shop")
     alone("topic", "create", "shop.dead")
     alone("publish", "shop", *"abcde")
@@ -117,7 +117,7 @@ def test_what_people_see(alone: Holdfast) -> None:
 
 
 @pytest.mark.slow
-def test_a_group_goes_on_where_it_was_sent(holdfast: Holdfast) -> None:
+def test_consume_continues_at_the_position_of_a_seek(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "work")
     holdfast("publish", "work", "a", "b", "c")
 
@@ -142,7 +142,7 @@ def test_a_group_goes_on_where_it_was_sent(holdfast: Holdfast) -> None:
 
 
 @pytest.mark.slow
-def test_nothing_waits(holdfast: Holdfast) -> None:
+def test_retries_and_restore_handle_a_group_without_waiting_records(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "calm")
     holdfast("group", "create", "calm", "-t", "calm")
     assert holdfast("group", "retries", "calm").stderr == "no records of calm wait\n"
@@ -222,7 +222,7 @@ def test_a_consumer_that_is_stopped_leaves_its_group(
 
 
 @pytest.mark.slow
-def test_a_group_that_settles_before_it_delivers_is_consumed_too(holdfast: Holdfast) -> None:
+def test_consume_works_with_an_at_most_once_group(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "ticks")
     holdfast("publish", "ticks", "a", "b")
     holdfast("group", "create", "screen", "-t", "ticks", "--semantics", "at-most-once", "--ordering", "none")
@@ -242,7 +242,7 @@ def test_a_group_that_settles_before_it_delivers_is_consumed_too(holdfast: Holdf
 
 
 @pytest.mark.slow
-def test_why_nothing_comes_is_said(holdfast: Holdfast, endpoint: str) -> None:
+def test_consume_reports_a_paused_partition(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "stuck")
     holdfast("publish", "stuck", "a", "b")
     with connect_sync(endpoint) as bus, bus.join("waiting", GroupDefinition(topics=["stuck"])) as member:

@@ -72,7 +72,7 @@ async def test_health_and_reflection_know_the_service(tmp_path: Path) -> None:
         assert "holdfast.v1.Groups" in {s.name for s in answers[0].list_services_response.service}
 
 
-async def test_the_client_s_calls() -> None:
+async def test_the_client_creates_reads_seeks_and_deletes_a_group() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("orders", partitions=2)
         await bus.create_topic("orders.dead")
@@ -124,7 +124,7 @@ async def test_the_client_s_calls() -> None:
             await bus.retries("billing")
 
 
-async def test_a_seek_under_a_consumer_that_knows_nothing_of_definitions() -> None:
+async def test_commits_of_a_plain_subscriber_do_not_undo_a_seek() -> None:
     """No commit of its own undoes the seek."""
     async with holdfast.testing.embedded() as bus, asyncio.timeout(60):
         await bus.create_topic("t")
@@ -147,7 +147,7 @@ async def test_a_seek_under_a_consumer_that_knows_nothing_of_definitions() -> No
         assert sorted({*after, 2_000}) == list(range(500, 3_000))
 
 
-async def test_a_group_that_is_defined_under_such_a_consumer_goes_on_with_it() -> None:
+async def test_a_plain_subscriber_continues_when_its_group_gets_a_definition() -> None:
     async with holdfast.testing.embedded() as bus, asyncio.timeout(60):
         await bus.create_topic("t")
         await bus.publish("t", b"x")

@@ -69,7 +69,7 @@ class Rebalances:
 
 
 @pytest.mark.slow
-async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens(tmp_path: Path) -> None:
+async def test_idle_groups_and_members_cause_little_work(tmp_path: Path) -> None:
     """Groups without members are no more than rows; members without records are their heartbeats."""
     async with single(tmp_path, SkippingClock()) as node, AsyncExitStack() as stack, asyncio.timeout(60):
         bus = await stack.enter_async_context(connect_to(node))
@@ -99,7 +99,7 @@ async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens
 
 
 @pytest.mark.slow
-async def test_a_hundred_members_come_and_go_and_nothing_moves_that_need_not(tmp_path: Path) -> None:
+async def test_a_hundred_members_join_and_leave_without_needless_moves(tmp_path: Path) -> None:
     async with single(tmp_path) as node, AsyncExitStack() as stack, asyncio.timeout(90):
         bus = await stack.enter_async_context(connect_to(node))
         await bus.create_topic("orders", partitions=PARTITIONS)

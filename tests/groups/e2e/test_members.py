@@ -44,7 +44,7 @@ async def fill(bus: holdfast.Client, count: int, keys: int = 4, partitions: int 
 
 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
-async def test_everything_is_handled_once_and_settled(tmp_path: Path, ordering: str) -> None:
+async def test_every_record_is_handled_once_and_settled(tmp_path: Path, ordering: str) -> None:
     # Who is gone without a word is waited for, longer than this test is.
     async with single(tmp_path, delivery={"rejoin_ms": 60_000}) as node, connect_to(node) as bus:
         await fill(bus, 500)
@@ -70,7 +70,7 @@ async def test_everything_is_handled_once_and_settled(tmp_path: Path, ordering: 
 
 
 @pytest.mark.slow
-async def test_what_is_settled_before_it_comes_needs_no_ack_and_outlives_the_leader(tmp_path: Path) -> None:
+async def test_at_most_once_records_need_no_ack_and_survive_a_leader_change(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
         follower = next(node for node in nodes if node is not leader)
@@ -213,7 +213,7 @@ async def test_acks_and_retries_outlive_the_leader(tmp_path: Path) -> None:
             assert sum(part.floor for part in group.partitions) == 100, (offsets, group)
 
 
-async def test_what_is_not_there_or_otherwise_is_said(tmp_path: Path) -> None:
+async def test_an_unknown_group_unknown_topic_or_conflict_raises(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await bus.create_topic("orders")
         with pytest.raises(UnknownGroupError):
@@ -229,7 +229,7 @@ async def test_what_is_not_there_or_otherwise_is_said(tmp_path: Path) -> None:
         await first.close()
 
 
-async def test_what_cannot_be_said_of_a_record_is_refused_at_once(tmp_path: Path) -> None:
+async def test_invalid_settlement_arguments_are_refused_in_the_client(tmp_path: Path) -> None:
     """And to nobody else: brokers end the stream of a member that asks for it."""
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
@@ -257,7 +257,7 @@ async def test_what_cannot_be_said_of_a_record_is_refused_at_once(tmp_path: Path
         assert [it.parked for it in await bus.retries("billing")] == [True]
 
 
-async def test_of_two_members_with_one_id_the_newer_stays(tmp_path: Path) -> None:
+async def test_a_new_member_fences_an_old_member_with_the_same_id(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 10)
         definition = GroupDefinition(topics=["orders"])
@@ -280,7 +280,7 @@ async def _until_it_ends(member: holdfast.Membership) -> None:
 
 
 @pytest.mark.slow
-async def test_what_a_member_had_begun_when_it_vanished_is_charged(tmp_path: Path) -> None:
+async def test_a_running_record_of_a_vanished_member_loses_an_attempt(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
         definition = GroupDefinition(topics=["orders"], ordering="key")
@@ -299,7 +299,7 @@ async def test_what_a_member_had_begun_when_it_vanished_is_charged(tmp_path: Pat
         await second.close()
 
 
-async def test_what_is_given_back_comes_before_what_was_behind_it(tmp_path: Path) -> None:
+async def test_released_records_are_redelivered_in_order(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await bus.create_topic("orders")
         for i in range(30):
@@ -318,7 +318,7 @@ async def test_what_is_given_back_comes_before_what_was_behind_it(tmp_path: Path
         await member.close()
 
 
-async def test_who_goes_on_asking_after_the_end_does_not_stop_the_program(tmp_path: Path) -> None:
+async def test_take_on_a_closed_member_yields_to_the_event_loop(tmp_path: Path) -> None:
     """``while not done: await take()``: the task that would set ``done`` gets its turn."""
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1)
@@ -388,7 +388,7 @@ async def test_a_stream_that_ends_without_a_leave_is_broken(tmp_path: Path) -> N
         await second.close()
 
 
-async def test_what_became_durable_comes_with_a_delivery(
+async def test_ack_confirmations_ride_on_a_delivery_or_are_sent_alone_when_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """While records are out it waits for one to carry it; when none can come, it is told by itself."""
@@ -458,7 +458,7 @@ async def test_a_brokers_bounds_are_its_settings(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_what_a_killed_process_had_begun_is_charged(tmp_path: Path) -> None:
+async def test_a_running_record_of_a_killed_process_loses_an_attempt(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
         process = await asyncio.create_subprocess_exec(
@@ -559,7 +559,7 @@ def _consume_in_a_thread(address: str) -> list[tuple[bytes, int]]:
     return attempts
 
 
-async def test_without_a_loop_partitions_go_without_what_was_not_begun(tmp_path: Path) -> None:
+async def test_a_blocking_member_gives_up_a_partition_with_its_prefetched_records(tmp_path: Path) -> None:
     begun, done = threading.Event(), threading.Event()
 
     def work(address: str) -> int:
@@ -585,7 +585,7 @@ async def test_without_a_loop_partitions_go_without_what_was_not_begun(tmp_path:
         assert await working != record.partition
 
 
-async def test_without_a_loop_what_is_lost_at_the_end_is_said(
+async def test_a_blocking_at_most_once_member_logs_the_records_lost_at_close(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with single(tmp_path) as node:
@@ -613,7 +613,7 @@ class _Clock(SystemClock):
         return super().wall_us() + self.skew_us
 
 
-async def test_a_clock_that_was_ahead_for_a_moment_puts_no_retry_off(tmp_path: Path) -> None:
+async def test_a_brief_forward_clock_jump_does_not_delay_a_retry(tmp_path: Path) -> None:
     clock = _Clock()
     async with single(tmp_path, clock) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
@@ -636,7 +636,7 @@ async def test_a_clock_that_was_ahead_for_a_moment_puts_no_retry_off(tmp_path: P
             assert asyncio.get_running_loop().time() - at >= 0.4
 
 
-async def test_a_program_may_gather_more_than_is_fetched_ahead(tmp_path: Path) -> None:
+async def test_a_consumer_may_hold_more_unsettled_bytes_than_it_prefetches(tmp_path: Path) -> None:
     """It settles nothing before it has them all."""
     size, count = 100_000, 12
     async with single(tmp_path) as node, connect_to(node) as bus:

@@ -40,7 +40,7 @@ class Worker:
 
 
 @pytest.mark.quick
-async def test_records_are_received_once_they_are_settled(tmp_path: Path) -> None:
+async def test_settled_records_are_not_received_again(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         worker = Worker(client.channel)
         waiting = asyncio.create_task(worker.receive())
@@ -55,7 +55,7 @@ async def test_records_are_received_once_they_are_settled(tmp_path: Path) -> Non
         assert await worker.receive(wait_ms=0) == {}
 
 
-async def test_a_caller_that_does_not_wait_is_given_what_is_there(tmp_path: Path) -> None:
+async def test_receive_without_waiting_returns_the_available_records(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         await client.publish(b"a")
         assert list(await Worker(client.channel).receive(wait_ms=0)) == [b"a"]
@@ -132,7 +132,7 @@ def of_another_leader(token: str) -> str:
     return msgspec.structs.replace(decode(token), session="ff.1").encode()
 
 
-async def test_a_late_ack_that_nobody_waits_for_harms_nobody(tmp_path: Path) -> None:
+async def test_abandoned_settle_calls_do_not_disturb_later_calls(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         for number in range(60):
             await publish(client, b"%d" % number, b"%d" % number)
@@ -158,7 +158,7 @@ async def test_as_many_tokens_as_allowed_are_settled_at_once(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-async def test_tokens_of_a_group_are_worth_nothing_in_another(tmp_path: Path) -> None:
+async def test_tokens_of_a_deleted_or_recreated_group_are_refused(tmp_path: Path) -> None:
     """A group that is made anew begins anew, and one that is gone keeps no other from its acks."""
     async with single(tmp_path) as (_, client):
         await publish(client, b"a", b"a")
@@ -179,7 +179,7 @@ async def test_tokens_of_a_group_are_worth_nothing_in_another(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-async def test_callers_that_wait_are_told_of_a_change_of_leader(tmp_path: Path) -> None:
+async def test_waiting_receive_calls_fail_as_unavailable_on_a_leader_change(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         leader = next(
             n for n, broker in enumerate(brokers) if broker.bridge.progress.leader_id == f"n{n + 1}"

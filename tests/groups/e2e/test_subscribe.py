@@ -126,7 +126,7 @@ async def test_at_the_bound_of_unacked_records_a_partition_pauses(tmp_path: Path
             assert [o for p, o in member.delivered if p == 0] == list(range(20))
 
 
-async def test_acks_of_what_was_not_delivered_are_refused(tmp_path: Path) -> None:
+async def test_acks_of_undelivered_records_are_refused(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()
         await node.create("other")
@@ -253,7 +253,7 @@ async def test_the_initial_position_is_kept_even_when_nothing_is_acked(tmp_path:
             assert await member.until_delivered(1) == [(0, 7)]
 
 
-async def test_finishing_commits_what_was_acked(tmp_path: Path) -> None:
+async def test_closing_the_request_stream_commits_the_acks(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()
         await values(node, 4)
@@ -325,7 +325,7 @@ async def test_a_deleted_topic_ends_the_sessions_that_read_it(tmp_path: Path) ->
             assert (await failure(member))[1] == "UNKNOWN_TOPIC"
 
 
-async def test_lag_counts_what_is_not_committed(tmp_path: Path) -> None:
+async def test_lag_counts_uncommitted_records(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create(partitions=2)
         await values(node, 5, 1)
@@ -369,7 +369,7 @@ async def test_a_follower_pipes_to_the_leader(tmp_path: Path) -> None:
         assert [r.value for m in messages for r in m.records][-1] == b"last"
 
 
-async def test_a_change_of_leader_redelivers_what_was_not_acked(tmp_path: Path) -> None:
+async def test_a_leader_change_redelivers_unacked_records(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
         others = [node for node in nodes if node is not leader]
@@ -416,7 +416,7 @@ async def test_trimmed_records_are_passed_over(tmp_path: Path) -> None:
             assert await member.until_delivered(5) == [(0, n) for n in range(15, 20)]
 
 
-async def test_a_batch_waits_for_credits_enough_and_not_for_ever(tmp_path: Path, bounds: Any) -> None:
+async def test_a_batch_waits_a_bounded_time_for_enough_credits(tmp_path: Path, bounds: Any) -> None:
     bounds(credit_linger=0.2)
     async with single(tmp_path) as node:
         await node.create()
@@ -433,7 +433,7 @@ async def test_a_batch_waits_for_credits_enough_and_not_for_ever(tmp_path: Path,
 
 
 @pytest.mark.parametrize("protocol", [0, 2])
-async def test_a_member_that_grants_no_credits_is_told(tmp_path: Path, protocol: int) -> None:
+async def test_a_member_that_grants_no_credits_gets_a_notice(tmp_path: Path, protocol: int) -> None:
     async with single(tmp_path) as node:
         await node.create()
         await values(node, 3)

@@ -45,7 +45,7 @@ ranges = st.lists(st.tuples(st.integers(0, 300), st.integers(0, 40)), max_size=5
 
 
 @given(ranges, ranges, st.integers(0, 9_000))
-def test_the_first_that_is_settled(
+def test_first_settled_agrees_with_a_set(
     settled: list[tuple[int, int]], asked: list[tuple[int, int]], floor: int
 ) -> None:
     replica = make(20_000)
@@ -55,7 +55,7 @@ def test_the_first_that_is_settled(
     assert opened(replica).first_settled(asked) == (min(wanted) if wanted else None)
 
 
-def test_what_an_operation_has_said_already_counts() -> None:
+def test_first_settled_includes_the_pending_edits() -> None:
     edit = opened(make())
     assert edit.first_settled([(5, 9)]) is None
     edit.settle([(8, 10)])
@@ -65,7 +65,7 @@ def test_what_an_operation_has_said_already_counts() -> None:
     assert edit.first_settled([(3, 3), (5, 9)]) == 5
 
 
-def test_looking_far_ahead_costs_no_more_than_there_can_be_bits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_first_settled_does_not_scan_a_huge_range_chunk_by_chunk(monkeypatch: pytest.MonkeyPatch) -> None:
     end = (1 << 32) - 1
     replica = make(end)
     replica.do(settle("g", flow(offsets=[70_000])))
@@ -88,7 +88,7 @@ def test_an_edit_that_is_not_written_changes_nothing() -> None:
     assert above(replica.w, "g") == set(range(3, 9))
 
 
-def test_fences_and_what_is_gone() -> None:
+def test_open_flow_checks_the_fence_and_skips_missing_partitions() -> None:
     replica = make()
     flows.write(replica.w, "g", 1, 0, FlowRow(fence=5))
     assert open_flow(context(replica), "g", 1, 0, 5) is not None
@@ -99,7 +99,7 @@ def test_fences_and_what_is_gone() -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 100])
-def test_a_flow_is_forgotten_in_steps_and_its_row_stays_right(limit: int) -> None:
+def test_a_flow_is_deleted_in_steps_with_consistent_counts(limit: int) -> None:
     replica = make()
     flows.write(replica.w, "g", 1, 0, FlowRow(fence=5, owner="m"))
     chunk = bits.CHUNK_BITS

@@ -35,7 +35,7 @@ def message(**fields: Any) -> bus_pb2.GroupDefinition:
 _RETRY = frozenset(f.name for f in bus_pb2.RetryPolicy.DESCRIPTOR.fields)
 
 
-def test_what_is_absent_is_the_default() -> None:
+def test_absent_fields_get_their_defaults() -> None:
     assert check(message()) == Definition(topics=("orders",))
     full = check(
         message(
@@ -60,7 +60,7 @@ def test_what_is_absent_is_the_default() -> None:
     assert (full.max_attempts, full.start_us, full.max_lease_ms) == (5, 7, 3)
 
 
-def test_tenants() -> None:
+def test_tenant_options_round_trip_and_raise_max_unacked() -> None:
     fair = {"ordering": bus_pb2.ORDERING_KEY, "fair_by": "tenant"}
     assert check(message(**fair)).max_unacked == 1_000_000
     assert check(message(**fair, max_unacked=7)).max_unacked == 7
@@ -94,7 +94,7 @@ def test_tenants() -> None:
         ("max_unacked", {"ordering": bus_pb2.ORDERING_NONE, "max_unacked": 1_000_000}),
     ],
 )
-def test_tenants_that_cannot_be(field: str, fields: dict[str, Any]) -> None:
+def test_invalid_tenant_options_are_refused(field: str, fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         check(message(**fields))
     assert caught.value.metadata["field"] == field
@@ -159,7 +159,7 @@ def test_a_definition_survives_its_message(definition: Definition) -> None:
         ({"semantics": bus_pb2.SEMANTICS_AT_MOST_ONCE, "dead_letter_topic": "d"}, "dead_letter_topic"),
     ],
 )
-def test_what_is_refused_names_its_field(fields: dict[str, Any], field: str) -> None:
+def test_a_refusal_names_its_field(fields: dict[str, Any], field: str) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         check(message(**fields))
     assert caught.value.metadata["field"] == field
@@ -192,13 +192,13 @@ def test_a_conflict_names_the_field_and_both_sides(
     assert not error.retriable
 
 
-def test_what_is_not_set_agrees_with_anything() -> None:
+def test_unset_fields_cause_no_conflict() -> None:
     definition = Definition(topics=("a",), ordering=Ordering.KEY, max_attempts=5, dead_letter_topic="dead")
     assert conflict(bus_pb2.GroupDefinition(), definition) is None
     assert conflict(message(topics=["a"], max_attempts=5), definition) is None
 
 
-def test_a_redefinition_may_change_all_but_two_fields() -> None:
+def test_a_redefinition_may_change_all_but_semantics_and_ordering() -> None:
     has = Definition(topics=("a",))
     assert fixed_conflict(Definition(topics=("b",), max_unacked=1), has) is None
     for changed, field in (
@@ -219,7 +219,7 @@ def test_patterns() -> None:
     assert not Definition(patterns=("a.b",)).reads("axb")
 
 
-def test_a_pattern_of_many_stars_holds_up_nobody() -> None:
+def test_a_pattern_with_many_stars_matches_quickly() -> None:
     definition = Definition(patterns=("*a" * 100 + "*b",))  # tried star by star: for years
     assert not definition.reads("a" * 249)
     assert definition.reads("a" * 248 + "b")

@@ -69,7 +69,7 @@ def test_a_repeat_changes_nothing(replica: Replica) -> None:
     assert replica.dump() == before
 
 
-def test_a_redefinition_keeps_what_the_group_is_and_holds(replica: Replica) -> None:
+def test_a_redefinition_keeps_members_and_positions(replica: Replica) -> None:
     made = replica.do(put("g")).group
     replica.do(reshape("g", made.generation, join=["a"], owners=[(1, 0, "a")], start=[(1, 0, 3)], seen=[1]))
     before = shown(replica)
@@ -90,7 +90,7 @@ def test_a_redefinition_keeps_what_the_group_is_and_holds(replica: Replica) -> N
         ({"ordering": KEY}, "ordering", "partition", "key"),
     ],
 )
-def test_what_is_fixed_conflicts_by_name(
+def test_changing_a_fixed_field_conflicts_and_names_the_field(
     replica: Replica, fields: dict[str, Any], field: str, has: str, asked: str
 ) -> None:
     replica.do(put("g"))
@@ -126,7 +126,7 @@ def test_a_subscription_that_defines_nothing_changes_no_definition(replica: Repl
     assert replica.dump() == before
 
 
-def test_what_nobody_defined_may_become_anything_without_members(replica: Replica) -> None:
+def test_an_empty_implicit_group_accepts_any_definition(replica: Replica) -> None:
     generation = replica.do(put("g", implicit=True)).group.generation
     generation = replica.do(reshape("g", generation, join=["a"])).group.generation
     assert shown(replica).implicit
@@ -224,7 +224,7 @@ def test_members_and_owners(replica: Replica) -> None:
     assert [m.id for m in found.members] == ["a"]
 
 
-def test_a_generation_is_the_index_and_never_comes_again(replica: Replica) -> None:
+def test_a_generation_is_the_log_index_and_never_repeats(replica: Replica) -> None:
     generation = replica.do(put("g")).group.generation
     seen = [generation]
     for op in (
@@ -247,7 +247,7 @@ def test_several_operations_of_one_entry_have_generations_of_their_own(replica: 
     assert second == first + 1
 
 
-def test_what_was_worked_out_from_another_generation_is_refused(replica: Replica) -> None:
+def test_a_reshape_from_another_generation_is_refused(replica: Replica) -> None:
     generation = replica.do(put("g")).group.generation
     replica.do(reshape("g", generation, join=["a"]))
     facts = {"generation": str(index(replica))}
@@ -255,7 +255,7 @@ def test_what_was_worked_out_from_another_generation_is_refused(replica: Replica
     assert replica.refused(reshape("nobody", 0))[0] == "UNKNOWN_GROUP"
 
 
-def test_a_position_that_is_there_wins(replica: Replica) -> None:
+def test_a_start_position_does_not_overwrite_a_committed_offset(replica: Replica) -> None:
     generation = replica.do(put("g")).group.generation
     replica.do(commit("g", (1, 0, 6)))
     replica.do(reshape("g", generation, start=[(1, 0, 0), (1, 1, 2)]))
@@ -336,7 +336,7 @@ def test_flows_are_bounded(replica: Replica) -> None:
     assert replica.refused(seek("g", (2, 4, 0))) == ("LIMIT_EXCEEDED", {"limit": "6"})
 
 
-def test_topics_that_were_met_are_remembered_while_they_are_there(replica: Replica) -> None:
+def test_seen_topics_are_remembered_until_they_are_deleted(replica: Replica) -> None:
     def seen() -> list[int]:
         row = groups.read(replica.w, "g")
         assert row is not None
@@ -354,7 +354,7 @@ def test_topics_that_were_met_are_remembered_while_they_are_there(replica: Repli
     assert seen() == [2, 3]
 
 
-def test_who_is_gone_owns_nothing(replica: Replica) -> None:
+def test_a_member_that_left_owns_no_partition(replica: Replica) -> None:
     generation = replica.do(put("g")).group.generation
     generation = replica.do(
         reshape("g", generation, join=["a"], owners=[(1, 0, "a")], start=[(1, 0, 0)])
@@ -366,7 +366,7 @@ def test_who_is_gone_owns_nothing(replica: Replica) -> None:
 # -- positions -----------------------------------------------------------------------------
 
 
-def test_a_seek_forgets_what_was_settled_and_fences(replica: Replica) -> None:
+def test_a_seek_clears_acks_and_retries_and_raises_the_fence(replica: Replica) -> None:
     generation = replica.do(put("g")).group.generation
     first = replica.do(
         reshape(
@@ -392,7 +392,7 @@ def test_a_seek_forgets_what_was_settled_and_fences(replica: Replica) -> None:
     assert shown(replica).generation == fence
 
 
-def test_a_long_seek_goes_on_where_it_stopped(replica: Replica) -> None:
+def test_a_long_seek_resumes_in_steps(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(commit("g", (1, 0, 2), (1, 1, 2)))
     settled(replica, 0, 0b11_0100, waiting=(2, 3, 4, 5, 6, 7, 8, 9))
@@ -456,7 +456,7 @@ def test_no_commit_passes_a_seek(replica: Replica) -> None:
     assert [p.floor for p in shown(replica).partitions] == [3, 9]
 
 
-def test_a_group_without_a_definition_can_be_sought(replica: Replica) -> None:
+def test_a_seek_works_on_a_group_without_a_definition(replica: Replica) -> None:
     replica.do(commit("g", (1, 0, 9)))
     replica.do(seek("g", (1, 0, 1), (1, 1, 2)))
     found = shown(replica)
@@ -470,7 +470,7 @@ def test_a_group_without_a_definition_can_be_sought(replica: Replica) -> None:
 # -- the end ---------------------------------------------------------------------------------
 
 
-def test_a_group_goes_with_all_it_holds_step_by_step(replica: Replica) -> None:
+def test_deleting_a_group_removes_all_its_rows_in_steps(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(put("gg"))
     before = replica.dump()
@@ -489,7 +489,7 @@ def test_a_group_goes_with_all_it_holds_step_by_step(replica: Replica) -> None:
     assert replica.refused(drop("g"))[0] == "UNKNOWN_GROUP"
 
 
-def test_members_that_come_amid_a_deletion_find_what_is_left_of_the_group(replica: Replica) -> None:
+def test_members_that_join_during_a_deletion_find_consistent_rows(replica: Replica) -> None:
     replica.do(put("g"))
     for partition in (0, 1):
         parked = [item(offset, PARK) for offset in range(5)]
@@ -512,7 +512,7 @@ def test_members_that_come_amid_a_deletion_find_what_is_left_of_the_group(replic
     assert not waiting(replica.w, "g")
 
 
-def test_a_group_goes_with_what_it_held_of_topics_that_are_gone(replica: Replica) -> None:
+def test_deleting_a_group_removes_its_rows_of_deleted_topics(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(settle("g", flow(offsets=[2, 4, 6], retries=[item(offset, PARK) for offset in (5, 7)])))
     replica.do(settle("g", flow(floor=4)))
@@ -535,7 +535,7 @@ def test_a_group_with_members_stays(replica: Replica) -> None:
 # -- what is said of it ------------------------------------------------------------------------
 
 
-def test_others_than_the_coordinator_are_told_of(replica: Replica) -> None:
+def test_only_changes_from_outside_the_coordinator_mark_a_group_as_changed(replica: Replica) -> None:
     assert replica.run(put("g")).groups_changed == {"g"}
     assert not replica.run(put("g")).groups_changed
     generation = shown(replica).generation
@@ -546,7 +546,7 @@ def test_others_than_the_coordinator_are_told_of(replica: Replica) -> None:
     assert not replica.run(commit("g", (1, 0, 1))).groups_changed
 
 
-def test_events() -> None:
+def test_creation_and_deletion_emit_events() -> None:
     seen: list[object] = []
     replica = Replica(events=seen.append)
     replica.topic()

@@ -35,7 +35,7 @@ def test_offsets_past_the_end(replica: Replica) -> None:
     )
 
 
-def test_what_is_refused(replica: Replica) -> None:
+def test_invalid_commits_are_refused(replica: Replica) -> None:
     assert replica.refused(commit("g", (1, 0, -1)))[0] == "INVALID_ARGUMENT"
     assert replica.refused(commit("g", (1, 2, 0)))[0] == "UNKNOWN_PARTITION"
     assert replica.refused(commit("g", (9, 0, 0)))[0] == "UNKNOWN_TOPIC"
@@ -62,7 +62,7 @@ def test_positions_are_bounded() -> None:
     replica.do(commit("g", (1, 0, 1)))
 
 
-def test_events() -> None:
+def test_a_first_commit_and_a_refusal_emit_events() -> None:
     seen: list[object] = []
     replica = Replica(events=seen.append)
     replica.topic()

@@ -47,7 +47,7 @@ def replica() -> Replica:
     return make()
 
 
-def test_what_is_parked_is_due_again(replica: Replica) -> None:
+def test_a_restore_makes_parked_records_due(replica: Replica) -> None:
     before = waiting(replica.w, "g")
     result = replica.do(restore("g", flow(offsets=range(6))))
     assert states(result) == [(0, 1, WAITING), (2, 0, WAITING), (4, 0, WAITING), (5, 0, WAITING)]
@@ -66,7 +66,7 @@ def test_what_is_parked_is_due_again(replica: Replica) -> None:
     assert replica.dump() == again
 
 
-def test_what_is_discarded_is_settled(replica: Replica) -> None:
+def test_a_discard_settles_parked_records(replica: Replica) -> None:
     result = replica.do(restore("g", flow(offsets=range(6)), discard=True))
     assert states(result) == [(0, 0, NONE), (2, 0, NONE), (4, 0, NONE), (5, 0, NONE)]
     assert floors(result) == [1]
@@ -82,7 +82,7 @@ def test_records_that_do_not_wait_are_left_alone(replica: Replica) -> None:
     assert replica.dump() == before
 
 
-def test_what_lies_below_the_floor_means_nothing() -> None:
+def test_a_restore_ignores_rows_below_the_floor() -> None:
     replica = make(StateLimits(step_rows=1))
     replica.do(settle("g", flow(floor=6)))
     assert replica.w.count(Table.RETRIES) == 6
@@ -90,7 +90,7 @@ def test_what_lies_below_the_floor_means_nothing() -> None:
     assert states(result) == [(6, 0, WAITING)]
 
 
-def test_it_goes_in_steps() -> None:
+def test_a_restore_works_in_bounded_steps() -> None:
     replica = make(StateLimits(max_settle_retries=7))
     replica.machine.limits = StateLimits(max_settle_retries=2)
     taken = []
@@ -101,7 +101,7 @@ def test_it_goes_in_steps() -> None:
     assert taken == [[0, 2], [4, 5], [6]]
 
 
-def test_what_it_looks_at_is_bounded() -> None:
+def test_a_restore_scans_a_bounded_number_of_rows() -> None:
     replica = make(StateLimits(max_settle_runs=1))
     replica.machine.limits = StateLimits(max_settle_runs=2)
     result = replica.do(restore("g", flow(runs=[0, 100])))
@@ -111,12 +111,12 @@ def test_what_it_looks_at_is_bounded() -> None:
     replica.do(restore("g", flow(runs=[4, 100 - 4])))
 
 
-def test_whoever_coordinates_the_group_hears_of_it(replica: Replica) -> None:
+def test_a_restore_marks_its_group_as_changed(replica: Replica) -> None:
     assert replica.run(restore("g", flow(runs=[1, 1]))).groups_changed == set()  # nothing there is parked
     assert replica.run(restore("g", flow(runs=[2, 1]))).groups_changed == {"g"}
 
 
-def test_what_is_refused(replica: Replica) -> None:
+def test_invalid_restores_are_refused(replica: Replica) -> None:
     assert replica.refused(restore("nobody", flow(runs=[0, 1])))[0] == "UNKNOWN_GROUP"
     for odd in (flow(floor=3), flow(retries=[item(4)])):
         assert replica.refused(restore("g", odd)) == ("INVALID_ARGUMENT", {"field": "flows"})

@@ -91,7 +91,7 @@ def test_acks_in_any_order_move_the_floor_when_the_gap_closes(replica: Replica) 
     assert replica.w.count(Table.ACKS) == 0
 
 
-def test_a_floor_goes_on_through_what_is_settled(replica: Replica) -> None:
+def test_a_floor_advances_over_settled_offsets(replica: Replica) -> None:
     replica.do(settle("g", flow(offsets=[5, 6, 9])))
     assert floors(replica.do(settle("g", flow(floor=5)))) == [7]
     assert above(replica.w, "g") == {9}
@@ -107,7 +107,7 @@ def test_neither_floor_nor_acks_go_back(replica: Replica) -> None:
     assert replica.dump() == before
 
 
-def test_an_ack_is_the_same_however_often(replica: Replica) -> None:
+def test_an_ack_is_idempotent(replica: Replica) -> None:
     op = settle("g", flow(offsets=[2, 4], floor=1))
     replica.do(op)
     before = replica.dump()
@@ -116,7 +116,7 @@ def test_an_ack_is_the_same_however_often(replica: Replica) -> None:
     assert row_of(replica.w, "g").settled_above == 2
 
 
-def test_what_a_plain_group_writes_is_its_offset(replica: Replica) -> None:
+def test_a_plain_group_writes_only_its_offset(replica: Replica) -> None:
     before = replica.dump()
     assert floors(replica.do(settle("g", flow(floor=7)))) == [7]
     after = replica.dump()
@@ -134,7 +134,7 @@ def test_many_flows_of_one_group_in_one_operation(replica: Replica) -> None:
     assert above(replica.w, "g", T, 0) == set()
 
 
-def test_groups_settle_for_themselves(replica: Replica) -> None:
+def test_groups_settle_independently(replica: Replica) -> None:
     define(replica, "gg")
     replica.do(settle("g", flow(offsets=[1, 2])))
     replica.do(settle("gg", flow(offsets=[3])))
@@ -149,7 +149,7 @@ def test_an_operation_without_flows_is_answered(replica: Replica) -> None:
     assert replica.dump() == before
 
 
-def test_a_flow_that_says_nothing_writes_nothing(replica: Replica) -> None:
+def test_an_empty_settlement_writes_nothing(replica: Replica) -> None:
     before = replica.dump()
     assert floors(replica.do(settle("g", flow()))) == [0]
     assert replica.dump() == before
@@ -218,7 +218,7 @@ def test_chunks_below_the_floor_go_in_steps() -> None:
     assert row_of(replica.w, "g") == flows.EMPTY
 
 
-def test_what_retention_has_dropped_is_settled_by_a_floor(replica: Replica) -> None:
+def test_a_floor_settles_trimmed_records(replica: Replica) -> None:
     for _ in range(3):
         replica.do(append(T, [(0, 10)]))
     replica.do(settle("g", flow(offsets=[101, 115, 116], retries=[item(90), item(107), item(120)])))
@@ -270,7 +270,7 @@ def test_the_first_failure_of_a_record(
     assert floors(result) == [0]
 
 
-def test_a_park_let_go_is_due_at_once(replica: Replica) -> None:
+def test_an_unparked_record_is_due_at_once(replica: Replica) -> None:
     replica.do(settle("g", flow(retries=[item(5, lane=3, error="a")])))
     replica.do(settle("g", flow(retries=[item(5, PARK, error="b")])))
     parked = waiting(replica.w, "g")[5]
@@ -282,7 +282,7 @@ def test_a_park_let_go_is_due_at_once(replica: Replica) -> None:
     assert [text for _, text in row.errors] == ["a", "b"]
 
 
-def test_there_is_nothing_to_let_go_of_a_record_that_does_not_wait(replica: Replica) -> None:
+def test_unparking_a_record_without_a_retry_row_changes_nothing(replica: Replica) -> None:
     before = replica.dump()
     assert states(replica.do(settle("g", flow(retries=[item(5, LET_GO)])))) == [(5, 0, NONE)]
     assert replica.dump() == before
@@ -319,7 +319,7 @@ def test_losses_are_counted_apart(replica: Replica) -> None:
     assert (row.attempts, row.losses, row.state) == (4, 2, State.WAITING)
 
 
-def test_a_delay_beyond_all_time_is_the_last_moment(replica: Replica) -> None:
+def test_a_huge_delay_is_clamped(replica: Replica) -> None:
     retries_ = [item(5, delay_ms=(1 << 64) - 1), item(6, PARK, delay_ms=(1 << 64) - 1)]
     replica.do(settle("g", flow(retries=retries_)))
     rows = waiting(replica.w, "g")
@@ -356,7 +356,7 @@ def test_an_ack_ends_the_wait(replica: Replica) -> None:
     assert replica.w.count(Table.RETRIES) == 1
 
 
-def test_rows_that_wait_are_looked_for_once_or_run_by_run_whichever_is_less(
+def test_retry_rows_are_scanned_once_or_per_run_whichever_is_cheaper(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     replica = make()
@@ -378,7 +378,7 @@ def test_rows_that_wait_are_looked_for_once_or_run_by_run_whichever_is_less(
     assert len(scans) == 1
 
 
-def test_a_floor_ends_the_wait_in_steps() -> None:
+def test_a_floor_deletes_retry_rows_in_steps() -> None:
     replica = make(limits=StateLimits(step_rows=3))
     replica.do(settle("g", flow(retries=[item(n) for n in range(10)])))
     replica.do(settle("g", flow(floor=8)))
@@ -401,7 +401,7 @@ def test_a_group_that_was_never_defined_has_the_defaults(replica: Replica) -> No
     assert (rejected.state, rejected.due_us) == (PARKED_FOR_GOOD, NEVER_US)
 
 
-def test_committed_offsets_go_by_the_same_floor(replica: Replica) -> None:
+def test_a_committed_offset_moves_the_floor(replica: Replica) -> None:
     replica.do(settle("g", flow(offsets=[5, 6], retries=[item(2), item(9)])))
     replica.do(commit("g", (T, 0, 5)))
     assert floor_of(replica.w, "g") == 7
@@ -432,7 +432,7 @@ def test_the_last_attempt_ends_in_the_dead_letter_topic(replica: Replica, cause:
 
 
 @pytest.mark.parametrize("cause", [NACK, EXPIRED, LOST, LET_GO])
-def test_exhausted_and_not_said_to_be_dead_is_due_at_once(replica: Replica, cause: int) -> None:
+def test_an_exhausted_record_without_a_dead_letter_is_due_at_once(replica: Replica, cause: int) -> None:
     fail(replica, 4, 3 if cause == LET_GO else 2)
     result = replica.do(settle("g", flow(retries=[item(4, cause)])))
     assert states(result) == [(4, 3, WAITING)]
@@ -486,7 +486,7 @@ def test_records_of_the_partition_settled_may_be_appended_in_the_same_entry(repl
     assert applied.results[2].append.acks[0].base_offset == 105
 
 
-def test_a_dead_letter_is_in_both_or_in_neither(replica: Replica) -> None:
+def test_a_dead_letter_and_its_settlement_are_atomic(replica: Replica) -> None:
     replica.store.commit()
     op = settle("g", flow(retries=[item(4, REJECT, dead=True)]), dead=[letter(DEAD)])
     replica.do(op)
@@ -499,7 +499,7 @@ def test_a_dead_letter_is_in_both_or_in_neither(replica: Replica) -> None:
     assert replica.refused(op)[0] == "STALE_GROUP"
 
 
-def test_what_the_leader_was_wrong_about_refuses_the_whole(replica: Replica) -> None:
+def test_one_stale_dead_letter_refuses_the_whole_operation(replica: Replica) -> None:
     letters = [letter(DEAD)]
     replica.do(settle("g", flow(offsets=[3], floor=1)))
     for wrong in (
@@ -573,7 +573,7 @@ def test_malformed_dead_letters(replica: Replica) -> None:
 # -- what is gone ----------------------------------------------------------------
 
 
-def test_a_topic_that_is_gone_makes_nobody_else_suffer(replica: Replica) -> None:
+def test_a_deleted_topic_does_not_fail_the_other_flows(replica: Replica) -> None:
     other = replica.topic("other")
     replica.do(grow(other, 0, 10))
     replica.do(delete("t"))
@@ -597,7 +597,7 @@ def test_a_group_that_is_not_there(replica: Replica) -> None:
 # -- refusals --------------------------------------------------------------------
 
 
-def test_fences(replica: Replica) -> None:
+def test_a_wrong_fence_is_refused(replica: Replica) -> None:
     flows.write(replica.w, "g", T, 0, FlowRow(fence=17, owner="m"))
     assert replica.refused(settle("g", flow(T, 1, floor=1), flow(floor=5, fence=16))) == (
         "FENCED",
@@ -628,7 +628,9 @@ def test_fences(replica: Replica) -> None:
         (flow(retries=[item(100)]), "OFFSET_OUT_OF_RANGE", None),
     ],
 )
-def test_what_is_refused(replica: Replica, part: log_pb2.FlowSettle, reason: str, field: str | None) -> None:
+def test_invalid_settlements_are_refused(
+    replica: Replica, part: log_pb2.FlowSettle, reason: str, field: str | None
+) -> None:
     found, metadata = replica.refused(settle("g", flow(T, 1, offsets=[3], retries=[item(4)]), part))
     assert found == reason
     if field is None:
@@ -726,7 +728,7 @@ def test_dead_letters_of_one_operation_are_bounded_but_for_a_single_one() -> Non
     replica.do(settle("g", one, dead=[large], blob=b"x" * 1000))
 
 
-def test_without_room_for_its_row_a_record_is_left_as_it_is() -> None:
+def test_a_record_stays_unchanged_at_the_limit_of_retry_rows() -> None:
     replica = bounded(max_retries=2)
     replica.do(settle("g", flow(retries=[item(1)])))
     result = replica.do(settle("g", flow(offsets=[9], retries=[item(2), item(3), item(1), item(4, PARK)])))
@@ -787,7 +789,7 @@ def test_damaged_rows_are_raised(replica: Replica) -> None:
         replica.run(settle("g", flow(offsets=[4])))
 
 
-def test_what_the_kit_reads_is_what_is_stored(replica: Replica) -> None:
+def test_range_scans_return_the_stored_acks_and_retries(replica: Replica) -> None:
     replica.do(settle("g", flow(offsets=[3], retries=[item(4)])))
     assert list(acks.scan(replica.w, key_of("g"))) == [(0, 1 << 3)]
     assert [offset for offset, _ in retries.scan(replica.w, key_of("g"))] == [4]

@@ -576,7 +576,7 @@ def history(seed: int) -> tuple[Replica, list[list[log_pb2.OpResult]], random.Ra
 
 
 @pytest.mark.slow
-def test_replicas_agree_whatever_their_turns() -> None:
+def test_replicas_agree_despite_different_commits_and_restarts() -> None:
     """The same entries: commits at other places, aborts and restarts in between."""
     done_something = 0
     for seed in range(15):

@@ -53,7 +53,7 @@ def sweep_all(replica: Replica) -> int:
     raise AssertionError("it never ends")
 
 
-def test_rows_of_a_topic_that_is_gone_go() -> None:
+def test_a_sweep_removes_the_rows_of_a_deleted_topic() -> None:
     replica = make()
     assert [held(replica, n) for n in (1, 2, 3)] == [28, 28, 28]
     replica.do(delete("t2"))
@@ -74,7 +74,7 @@ def test_rows_of_a_topic_that_is_gone_go() -> None:
     assert replica.dump() == before
 
 
-def test_it_goes_in_steps_whose_place_is_state() -> None:
+def test_a_sweep_works_in_steps_and_stores_its_cursor() -> None:
     replica = make(StateLimits(step_rows=3, scan_rows=7))
     replica.do(delete("t1"))
     replica.do(delete("t3"))
@@ -92,7 +92,7 @@ def test_it_goes_in_steps_whose_place_is_state() -> None:
     assert [held(replica, n) for n in (1, 2, 3)] == [0, 28, 0]
 
 
-def test_what_one_operation_looks_at_is_bounded() -> None:
+def test_a_sweep_operation_scans_a_bounded_number_of_rows() -> None:
     """There are 24 pairs of a group and a topic in four tables, two of which it looks at."""
     assert sweep_all(make(StateLimits(scan_rows=2))) == 12
     assert sweep_all(make(StateLimits(scan_rows=23))) == 2
@@ -116,14 +116,14 @@ def test_rows_of_a_group_that_is_gone_go() -> None:
     assert all(key.startswith(b"\0\1h") for key in keys)
 
 
-def test_a_sweep_of_nothing() -> None:
+def test_a_sweep_of_an_empty_store_changes_nothing() -> None:
     replica = Replica()
     before = replica.dump()
     assert not replica.do(sweep()).more
     assert replica.dump() == before
 
 
-def test_it_is_planned_only_when_there_is_something() -> None:
+def test_a_sweep_is_planned_only_when_rows_are_left_over() -> None:
     replica = make()
     assert plan_sweep(replica.w) == (None, b"")
     replica.do(delete("t3"))
@@ -137,7 +137,7 @@ def test_it_is_planned_only_when_there_is_something() -> None:
     assert plan_sweep(Replica().w) == (None, b"")
 
 
-def test_a_plan_looks_at_a_bounded_number_of_rows_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_planning_a_sweep_scans_a_bounded_number_of_rows_and_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("holdfast.cluster.state.sweep._LOOKED_AT", 4)
     replica = make(names="abcd")
     assert plan_sweep(replica.w)[0] is None

@@ -94,7 +94,7 @@ async def test_handlers_are_called_retried_and_given_up(tmp_path: Path) -> None:
         assert sum(part.floor for part in group.partitions) == 61
 
 
-async def test_what_a_handler_leaves_to_its_group_is_as_the_group_has_it(
+async def test_a_handler_uses_the_groups_settings_for_options_that_it_omits(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with single(tmp_path) as node, connect(node) as bus:
@@ -135,7 +135,9 @@ async def test_plain_functions_and_two_groups(tmp_path: Path) -> None:
         await until(lambda: len(billed) == 20 and len(shipped) == 20, bus)
 
 
-async def test_what_cannot_run_says_so_and_stops_the_others(tmp_path: Path) -> None:
+async def test_run_raises_without_handlers_or_when_one_handler_conflicts_with_its_group(
+    tmp_path: Path,
+) -> None:
     async with single(tmp_path) as node, connect(node) as bus:
         await publish(bus, 1)
         with pytest.raises(FailedPreconditionError, match="no handlers"):
@@ -371,9 +373,7 @@ async def test_a_program_that_is_restarted_under_its_id_moves_nothing(tmp_path: 
             await asyncio.gather(first, second)
 
 
-async def test_a_partition_that_stands_still_is_in_the_log(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_paused_partition_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with single(tmp_path) as node, holdfast.connect(node.broker.client_address) as bus:
         await bus.create_topic("orders")
         await bus.publish_many("orders", [b"first", b"second"])

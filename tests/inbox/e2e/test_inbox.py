@@ -210,7 +210,7 @@ COUNT = "SELECT count(*) FROM effects"
 
 
 @pytest.mark.quick
-def test_begun_once(clean: postgres.Postgres) -> None:
+def test_begin_is_true_once_per_record_and_consumer(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     with psycopg.connect(clean.dsn, row_factory=dict_row) as connection:
         assert inbox.begin(connection, record(1)) is True
@@ -250,7 +250,7 @@ def test_a_zombies_transaction_is_waited_for(clean: postgres.Postgres) -> None:
         assert began == [not committed]
 
 
-def test_a_snapshot_from_before_is_an_error_and_no_second_effect(clean: postgres.Postgres) -> None:
+def test_a_stale_snapshot_raises_instead_of_repeating_the_effect(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     with psycopg.connect(clean.dsn) as late, psycopg.connect(clean.dsn) as early:
         late.isolation_level = IsolationLevel.REPEATABLE_READ
@@ -261,7 +261,7 @@ def test_a_snapshot_from_before_is_an_error_and_no_second_effect(clean: postgres
             inbox.begin(late, record(1))
 
 
-def test_autocommit(clean: postgres.Postgres) -> None:
+def test_autocommit_needs_an_explicit_transaction(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     with psycopg.connect(clean.dsn, autocommit=True) as connection:
         inbox.create(connection)
@@ -316,7 +316,7 @@ def test_prune(clean: postgres.Postgres) -> None:
         assert [inbox.begin(connection, record(offset)) for offset in (3, 4, 5)] == [False, False, True]
 
 
-async def test_asynchronous(clean: postgres.Postgres) -> None:
+async def test_the_inbox_works_with_an_asynchronous_connection(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     async with await psycopg.AsyncConnection.connect(clean.dsn) as connection:
         await inbox.create(connection)
@@ -351,7 +351,7 @@ async def test_a_condition_without_await_raises(clean: postgres.Postgres) -> Non
     await engine.dispose()
 
 
-def test_who_may_make_no_tables_uses_the_one_that_is_there(clean: postgres.Postgres) -> None:
+def test_a_role_without_the_create_privilege_uses_the_existing_table(clean: postgres.Postgres) -> None:
     with psycopg.connect(clean.dsn) as connection:
         connection.execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC")  # as PostgreSQL 15 has it
         connection.execute("SET ROLE pg_monitor")

@@ -42,7 +42,7 @@ async def test_the_exit_status_follows_the_loss_of_brokers(tmp_path):
 
 
 @pytest.mark.not_with_secure("has certificates of its own")
-async def test_a_caller_who_cannot_see_a_problem_is_not_told_that_all_is_well(tmp_path):
+async def test_doctor_warns_a_caller_with_limited_grants_that_the_check_was_partial(tmp_path):
     async def titles(bus):
         found = (await check_up(bus, limit=5, whole=True)).findings
         return [finding.title for finding in found if "certificate" not in finding.title]

@@ -245,7 +245,7 @@ async def test_a_dead_letter_that_is_gone_leaves_a_caveat(bus):
     assert (await stage(bus, "deathly")).caveat == "dead letters removed"
 
 
-async def test_a_dead_letter_that_goes_just_before_its_search_leaves_a_caveat(bus, monkeypatch):
+async def test_a_dead_letter_that_is_deleted_just_before_its_search_leaves_a_caveat(bus, monkeypatch):
     follow = RecordTrail.follow
 
     async def delete_first(*arguments):

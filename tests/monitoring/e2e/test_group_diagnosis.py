@@ -22,7 +22,7 @@ async def until(bus: holdfast.Client, bottleneck: str) -> GroupDiagnosis:
     return await eventually(lambda: bus.diagnose_group("billing"), lambda it: it.bottleneck == bottleneck)
 
 
-async def test_workers_then_one_key(tmp_path: Path) -> None:
+async def test_the_diagnosis_follows_the_bottleneck_from_workers_to_one_key(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         await clients[0].publish(b"x")
         for broker in brokers:  # followers ask the leader

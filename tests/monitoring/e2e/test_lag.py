@@ -21,7 +21,7 @@ from tests.support.brokers import three
 from tests.support.shell import Holdfast
 
 
-async def test_every_node_says_the_same_at_one_index(tmp_path: Path) -> None:
+async def test_all_nodes_report_the_same_lag_at_the_same_index(tmp_path: Path) -> None:
     """Records are settled in any order, some wait, and all three count the same."""
     async with three(tmp_path) as (brokers, clients):
         stubs = [groups_pb2_grpc.GroupsStub(client.channel) for client in clients]

@@ -189,7 +189,7 @@ def test_the_lock_of_a_relay_whose_machine_is_gone_ends_soon(clean: postgres.Pos
         assert shown == [("10",), ("5",), ("3",), ("25000",)]
 
 
-def test_who_may_make_no_tables_uses_the_one_that_is_there(clean: postgres.Postgres) -> None:
+def test_a_role_without_the_create_privilege_uses_the_existing_table(clean: postgres.Postgres) -> None:
     with psycopg.connect(clean.dsn) as connection:
         connection.execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC")  # as PostgreSQL 15 has it
         connection.execute("SET ROLE pg_monitor")
@@ -256,7 +256,7 @@ def test_outboxes_of_one_name_in_several_schemas_have_a_relay_each(clean: postgr
         assert outbox.lock(two)
 
 
-async def test_sqlalchemy(clean: postgres.Postgres) -> None:
+async def test_the_outbox_works_with_sqlalchemy(clean: postgres.Postgres) -> None:
     outbox = SqlAlchemyOutbox()
     engine = sqlalchemy.create_engine(clean.url)
     asynchronous = create_async_engine(clean.url)

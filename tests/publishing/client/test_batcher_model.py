@@ -58,7 +58,7 @@ def loop():  # type: ignore[no-untyped-def]
     partitions=st.sampled_from([1, 3]),
     kind=st.sampled_from([BatcherModel, ModelWithSchema]),
 )
-def test_exactly_what_was_published_once_and_in_order(
+def test_every_published_record_is_stored_once_and_in_order(
     loop: asyncio.AbstractEventLoop,
     actions: list[tuple[Any, ...]],
     in_flight: int,
@@ -76,7 +76,7 @@ def test_exactly_what_was_published_once_and_in_order(
     world.check()
 
 
-def test_what_follows_a_doubtful_batch_is_not_sent_under_new_sequences(
+def test_batches_behind_an_uncertain_batch_are_not_renumbered(
     loop: asyncio.AbstractEventLoop,
 ) -> None:
     """Both were stored, their answers lost; the first one's time is up before it can be repeated."""
@@ -110,7 +110,7 @@ def test_an_unknown_outcome_is_doubtful(loop: asyncio.AbstractEventLoop) -> None
     assert world.broker.logs == [[b"0", b"1", b"2"]]
 
 
-def test_what_stands_before_a_batch_given_up_keeps_its_sequences(loop: asyncio.AbstractEventLoop) -> None:
+def test_batches_before_an_expired_batch_keep_their_sequences(loop: asyncio.AbstractEventLoop) -> None:
     world = BatcherModel(loop, 8, 1, partitions=1)
     world.publish(0)
     world.publish(0, timeout=5.0)
@@ -138,7 +138,7 @@ def test_a_batch_under_way_is_doubtful_when_its_time_is_up(loop: asyncio.Abstrac
     assert world.broker.logs == [[b"0", b"1"]]
 
 
-def test_a_new_epoch_waits_until_the_old_one_is_done(loop: asyncio.AbstractEventLoop) -> None:
+def test_a_new_epoch_waits_for_the_batches_of_the_old_epoch(loop: asyncio.AbstractEventLoop) -> None:
     """Else it would fence a batch that has to be repeated."""
     world = BatcherModel(loop, 8, 1, partitions=1)
     world.publish(0)
@@ -251,7 +251,7 @@ def test_single_records_share_the_batch_of_a_call(loop: asyncio.AbstractEventLoo
     assert [(ack.base_offset, ack.count) for ack in world.calls[0][1].result()] == [(1, 3)]
 
 
-def test_a_batch_that_is_well_filled_waits_for_no_more(loop: asyncio.AbstractEventLoop) -> None:
+def test_a_well_filled_batch_does_not_linger(loop: asyncio.AbstractEventLoop) -> None:
     world = BatcherModel(loop, 5, 1 << 20, partitions=1)
     world.publish_many([1] * 10)
     world.pump(due=False)
@@ -316,7 +316,7 @@ def test_a_request_without_room_for_a_partition_leaves_its_batch_open(
     assert counts.count(1) == used - len(first.batches)
 
 
-def test_records_nobody_waits_for_are_reported_though_others_share_their_batch(
+def test_a_lost_send_is_reported_although_it_shares_a_batch_with_awaited_records(
     loop: asyncio.AbstractEventLoop,
 ) -> None:
     for with_send in (False, True):

@@ -40,7 +40,7 @@ class Clock:
         self.now = end
 
 
-async def test_each_fails_in_its_time_and_one_timer_serves_many() -> None:
+async def test_each_future_expires_on_time_with_one_shared_timer() -> None:
     clock = Clock()
     expiry = Expiry(clock)  # type: ignore[arg-type]
     loop = asyncio.get_running_loop()

@@ -52,7 +52,7 @@ async def test_a_repeat_is_answered_with_the_first_place() -> None:
         assert cluster.values("t") == [[b"1", b"3"]]
 
 
-async def test_what_is_handed_in_together_travels_together_and_one_call_is_under_way() -> None:
+async def test_concurrent_publishes_share_calls_with_one_call_in_flight() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, batch_bytes=1000) as bus:
         await bus.create_topic("t")
         first = [bus.publish("t", b"%d" % n, idempotency_key=f"{n}") for n in range(5)]
@@ -117,7 +117,7 @@ async def test_bad_keys_name_their_argument(key: Any) -> None:
         assert cluster.calls == []
 
 
-async def test_a_topic_without_a_window_says_what_to_do() -> None:
+async def test_the_error_for_a_topic_without_a_window_names_the_fix() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         cluster.idempotency_ttl_ms = 0
@@ -146,7 +146,7 @@ async def test_an_unknown_topic_and_one_that_comes_later() -> None:
         assert (await bus.publish("t", b"v", idempotency_key="b")).offset == 1
 
 
-async def test_it_is_not_repeated_when_the_topic_may_have_forgotten_it() -> None:
+async def test_an_uncertain_publish_is_not_retried_past_the_idempotency_window() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         cluster.idempotency_ttl_ms = 200
@@ -180,7 +180,7 @@ async def test_the_delivery_timeout_ends_with_a_reason(fault: str, outcome: str,
 
 
 @pytest.mark.slow
-async def test_what_is_late_before_it_could_leave_is_not_sent() -> None:
+async def test_a_record_that_expires_in_the_buffer_is_not_sent() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, delivery_timeout=0.5) as bus:
         await bus.create_topic("t")
         await bus.publish("t", b"0", idempotency_key="a", timeout=PATIENCE)
@@ -207,7 +207,7 @@ async def test_a_short_timeout_ends_the_waiting_only() -> None:
         assert cluster.values("t") == [[b"0"]]
 
 
-async def test_what_waits_is_bounded() -> None:
+async def test_the_buffer_is_bounded() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, max_buffered_bytes=1000) as bus:
         await bus.create_topic("t")
         cluster.faults.extend(["overloaded"] * 5)
@@ -221,7 +221,7 @@ async def test_what_waits_is_bounded() -> None:
 
 
 @pytest.mark.slow
-async def test_closing_sends_what_waits_and_an_abort_does_not() -> None:
+async def test_close_sends_buffered_records_and_an_abort_does_not() -> None:
     async with FakeCluster() as cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("t")

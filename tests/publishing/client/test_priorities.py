@@ -84,7 +84,7 @@ async def test_a_topic_that_is_no_longer_bulk() -> None:
         assert cluster.published == [("logs", BULK), ("logs", NORMAL)]
 
 
-async def test_what_is_no_priority() -> None:
+async def test_an_invalid_priority_is_refused() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         for call in (

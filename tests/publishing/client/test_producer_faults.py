@@ -184,7 +184,7 @@ async def test_only_the_refused_record_fails() -> None:
         stored_once_and_in_order(cluster, "t", [value for value in values if value != POISON])
 
 
-async def test_a_topic_that_was_forgotten_and_is_the_same() -> None:
+async def test_sequences_are_not_reused_after_a_topics_metadata_is_dropped() -> None:
     """Sequences of before must not be used again: the broker would take new records for repeats."""
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
@@ -262,7 +262,7 @@ async def test_wrong_arguments(arguments: tuple[object, ...], options: dict[str,
             await bus.publish(*arguments, **options)  # type: ignore[arg-type]
 
 
-async def test_close_sends_what_waits() -> None:
+async def test_close_sends_buffered_records() -> None:
     async with FakeCluster(1) as cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("t")

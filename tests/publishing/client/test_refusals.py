@@ -43,7 +43,7 @@ async def test_other_topics_go_on(key: str | None) -> None:
 
 
 @pytest.mark.parametrize("may_resume", [True, False])
-async def test_what_was_refused_is_stored_after_its_time(may_resume: bool) -> None:
+async def test_refused_records_are_stored_after_the_retry_delay(may_resume: bool) -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         cluster.may_resume = may_resume
         await bus.create_topic("t")
@@ -192,7 +192,7 @@ async def test_a_grant_that_was_taken_back_fails_no_other_topic() -> None:
         assert [ack.offset for ack in acks] == list(range(1, len(others) + 1))
 
 
-async def test_a_hint_holds_up_what_follows() -> None:
+async def test_a_pause_hint_delays_later_records_of_its_topic_only() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("slow")
         await bus.create_topic("free")

@@ -65,7 +65,7 @@ async def test_a_window_can_be_opened_and_closed() -> None:
             await bus.publish("t", b"v", idempotency_key="b")
 
 
-async def test_a_restart_keeps_them(tmp_path: Path) -> None:
+async def test_idempotency_keys_survive_a_restart(tmp_path: Path) -> None:
     offsets = []
     for number in range(3):
         async with holdfast.testing.embedded(tmp_path) as bus:

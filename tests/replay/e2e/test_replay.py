@@ -108,7 +108,7 @@ async def test_batches_are_untouched_and_windowed(tmp_path: Path) -> None:
         assert decode_batch(got[1].batch).values[0] == b"10"
 
 
-async def test_windows_by_record_time_hold_exactly_what_lies_in_them(tmp_path: Path) -> None:
+async def test_a_window_by_record_time_holds_exactly_its_records(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()
         batches = [[50, 10, 30], [5, 6, 7], [40, 41, 42], [20, 90, 25], [100, 101, 102]]
@@ -185,7 +185,7 @@ async def test_a_broken_replay_resumes_without_gap_or_repeat(tmp_path: Path, for
             assert [o for p, o in seen if p == partition] == list(range(42))
 
 
-async def test_following_delivers_what_comes_later(tmp_path: Path) -> None:
+async def test_a_following_replay_delivers_later_records(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create(partitions=2)
         await node.publish([b"old"])

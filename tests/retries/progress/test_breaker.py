@@ -32,7 +32,7 @@ def start(bus: TestBus, seconds: float = 0, **options: Any) -> list[Record]:
 
 
 @pytest.mark.parametrize(("breaker", "opens"), [(Breaker(), True), (Breaker(within=30), False)])
-async def test_slow_failures_open_it_unless_it_has_a_window(breaker: Breaker, opens: bool) -> None:
+async def test_slow_failures_open_the_breaker_unless_it_has_a_window(breaker: Breaker, opens: bool) -> None:
     async with TestBus() as bus:
         start(bus, 30, breaker=breaker)
         for _ in range(20):
@@ -41,7 +41,7 @@ async def test_slow_failures_open_it_unless_it_has_a_window(breaker: Breaker, op
         assert (len(bus.calls("g")) <= 15) == opens
 
 
-async def test_retries_of_records_that_others_have_passed_do_not_open_it() -> None:
+async def test_retries_of_a_few_bad_records_among_successes_do_not_open_the_breaker() -> None:
     async with TestBus() as bus:
         handled = start(bus)
         for _ in range(4):

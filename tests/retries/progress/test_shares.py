@@ -25,7 +25,9 @@ from tests.support.testbus import publish_at_once
     ],
     ids=str,
 )
-async def test_each_kind_gets_its_part(slots: int, bad: int, keys: int, options: dict[str, Any]) -> None:
+async def test_healthy_records_and_slow_retries_each_get_a_share_of_the_time(
+    slots: int, bad: int, keys: int, options: dict[str, Any]
+) -> None:
     spent = {b"good": 0.0, b"bad": 0.0}
 
     async def one(record: Record) -> None:

@@ -39,7 +39,7 @@ def bearer(text: str) -> tuple[tuple[str, str], ...]:
 
 
 @pytest.mark.quick
-async def test_a_token_proves_who_calls(tmp_path: Path) -> None:
+async def test_a_token_authenticates_its_caller(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, caller, plain = Admin(broker), client(broker, Port.TLS), client(broker, Port.PLAIN)
         await admin.client.create_topic()
@@ -134,7 +134,7 @@ async def test_open_calls_end_on_every_broker(cluster: list[Broker], end: str) -
 
 
 @pytest.mark.slow
-async def test_members_lose_a_group_that_comes_to_read_more(tmp_path: Path) -> None:
+async def test_members_are_cut_off_when_their_group_gains_a_forbidden_topic(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, billing = Admin(broker), client(broker, Port.CERTIFICATE, BILLING)
         await make_groups(admin)
@@ -199,7 +199,7 @@ async def test_calls_that_are_passed_on_keep_their_caller(cluster: list[Broker])
     await admin.client.close()
 
 
-async def test_clients_do_not_speak_for_others(cluster: list[Broker]) -> None:
+async def test_a_client_cannot_forge_the_forwarded_caller(cluster: list[Broker]) -> None:
     """The metadata by which brokers say who called them, from a client that is called like a broker."""
     admin = Admin(cluster[0])
     forged = (
@@ -216,7 +216,7 @@ async def test_clients_do_not_speak_for_others(cluster: list[Broker]) -> None:
     await admin.client.close()
 
 
-async def test_lists_show_what_the_caller_has_a_grant_for(tmp_path: Path) -> None:
+async def test_lists_show_only_names_that_the_caller_has_a_grant_for(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, billing = Admin(broker), client(broker, Port.CERTIFICATE, BILLING)
         await make_groups(admin)
@@ -241,7 +241,7 @@ async def test_lists_show_what_the_caller_has_a_grant_for(tmp_path: Path) -> Non
             await each.close()
 
 
-async def test_who_changed_what_is_written_down(tmp_path: Path) -> None:
+async def test_the_audit_trail_records_each_change_and_its_caller(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, caller = Admin(broker), client(broker, Port.TLS)
         await admin.allow("shop manage shop.*", "shop consume *")
@@ -303,7 +303,7 @@ async def test_the_first_change_of_a_new_cluster_is_written_down(tmp_path: Path)
         await admin.client.close()
 
 
-async def test_whoever_manages_a_group_redrives_and_discards_its_dead_letters(tmp_path: Path) -> None:
+async def test_a_groups_manager_may_redrive_and_discard_its_dead_letters(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, billing = Admin(broker), client(broker, Port.CERTIFICATE, BILLING)
         for name in ("t", "dead"):

@@ -61,7 +61,7 @@ async def test_without_plain_text(tmp_path: Path) -> None:
     ],
     ids=["without", "foreign", "expired", "early"],
 )
-async def test_strangers_do_not_get_in(tmp_path: Path, of: Issued | None) -> None:
+async def test_callers_without_a_trusted_certificate_are_refused(tmp_path: Path, of: Issued | None) -> None:
     async with single(tmp_path) as broker:
         caller = Client(broker.address_of(Port.CERTIFICATE), credentials(of))
         with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -71,7 +71,7 @@ async def test_strangers_do_not_get_in(tmp_path: Path, of: Issued | None) -> Non
 
 
 @pytest.mark.parametrize("port", list(Port))
-async def test_addresses_are_of_the_callers_kind(tmp_path: Path, port: Port) -> None:
+async def test_status_lists_the_addresses_for_the_callers_kind_of_port(tmp_path: Path, port: Port) -> None:
     async with three(tmp_path) as brokers:
         follower = next(each for each in brokers if each.bridge.progress.leader_id != each.settings.node_id)
         caller = client(follower, port, BILLING if port is Port.CERTIFICATE else None)
@@ -179,7 +179,7 @@ def stranger(port: Port, folder: Path) -> ssl.SSLContext | None:
     return context
 
 
-async def test_who_says_nothing_is_sent_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_silent_connection_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shorter = {"grpc.server_handshake_timeout_ms": 500, "grpc.max_connection_idle_ms": 500}
     monkeypatch.setattr(server, "OPTIONS", tuple((dict(server.OPTIONS) | shorter).items()))
     me = BILLING.write(tmp_path / "me")
@@ -238,7 +238,7 @@ async def test_connections_are_bounded_in_number(tmp_path: Path, monkeypatch: py
         await caller.close()
 
 
-async def test_no_port_is_looked_for_on_another_machine(tmp_path: Path) -> None:
+async def test_a_listen_address_of_another_machine_is_refused(tmp_path: Path) -> None:
     files = tls(tmp_path / "tls", AUTHORITY.issue_broker("n1"))
     with pytest.raises(ConfigurationError, match=r"cannot listen on 203\.0\.113\.1"):
         await Broker(make(listen="203.0.113.1:0", data_dir=tmp_path / "data", tls=files)).start()

@@ -80,7 +80,7 @@ def _store(code: str, data: Path) -> subprocess.Popen[str]:
 
 
 @pytest.mark.slow
-def test_what_was_committed_survives_every_cut(disk: Disk) -> None:
+def test_commits_survive_every_power_cut(disk: Disk) -> None:
     chance = random.Random(SEED)
     committed = -1
     dropped = 0
@@ -171,7 +171,7 @@ def test_a_full_disk_refuses_and_says_so(disk: Disk) -> None:
         file.write(b"x" * 4096)
 
 
-def test_closing_unmounts_whoever_still_uses_it(disk: Disk) -> None:
+def test_closing_unmounts_the_disk_despite_open_files(disk: Disk) -> None:
     file = os.open(disk.point / "file", os.O_RDWR | os.O_CREAT)
     os.write(file, b"x")
     assert os.path.ismount(disk.point)

@@ -70,7 +70,7 @@ async def die(broker: Broker, *values: bytes, topic: str = "dead") -> None:
 # -- any node ----------------------------------------------------------------------
 
 
-async def test_through_followers(tmp_path: Path) -> None:
+async def test_transactions_through_followers_are_deduplicated(tmp_path: Path) -> None:
     """A repeat is known at every node, and a record is consumed once, whichever was asked."""
     async with three(tmp_path) as (brokers, clients):
         _, here, there = await leader_first(clients)
