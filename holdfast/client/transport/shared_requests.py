@@ -59,6 +59,9 @@ class SharedRequests:
         own, changes = _Try(request, loop.time() + timeout, loop.create_future()), self._history.changes
         self._under_way += 1
         try:
+            if self._under_way == 1 and request.delays:
+                # Concurrent delays have mostly merged already, so waiting for others would only cost time.
+                return await endpoint.unary(method, request, timeout)
             unsent = self._unsent.setdefault((endpoint, changes), [])
             unsent.append(own)
             if len(unsent) in (1, _MAX_TRANSACTIONS):
