@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import holdfast
+from holdfast.client.consuming.resuming import ResumingReplay
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -198,3 +199,25 @@ async def test_an_unknown_topic() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         with pytest.raises(UnknownTopicError):
             await anext(bus.replay("no"))
+
+
+@pytest.mark.slow
+async def test_a_burst_of_replays_opens_only_some_at_a_time(client, test, monkeypatch) -> None:
+    opening, counts, read = set(), [], ResumingReplay._read
+
+    async def count(replay, call):
+        opening.update([] if replay._begun else [replay])
+        counts.append(len(opening))
+        try:
+            return await read(replay, call)
+        finally:
+            opening.discard(replay)
+
+    monkeypatch.setattr(ResumingReplay, "_read", count)
+    await client.create_topic("t")
+    await client.publish("t", b"v")
+    # Each caller keeps its replay open after the first record, which must not hold up the others.
+    replays = [client.replay("t") for _ in range(100)]
+    records = await asyncio.wait_for(asyncio.gather(*map(anext, replays)), 20)
+    await asyncio.gather(*[replay.aclose() for replay in replays])
+    assert ([record.value for record in records], max(counts)) == ([b"v"] * 100, 64)

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -140,10 +140,14 @@ class ResumingReplay(ABC, Generic[_Request]):
             attempt = _Attempt(endpoint)
             call = nearer = watch = None
             try:
-                call = endpoint.replay(await self._prepare(attempt))
-                if self._follow:
-                    watch = loop.create_task(self._cancel_if_frozen(endpoint, call))
-                while (response := await self._read(call)) is not None:
+                # A replay that follows could keep its slot for as long as a broker is silent.
+                patience = self._deadline - loop.time()
+                async with nullcontext() if self._follow else connection.opening.slot(patience):
+                    call = endpoint.replay(await self._prepare(attempt))
+                    if self._follow:
+                        watch = loop.create_task(self._cancel_if_frozen(endpoint, call))
+                    response = await self._read(call)
+                while response is not None:
                     reconnected = self._begun and not attempt.answered
                     await self._accept(attempt, response, backoff, on_missed or self._warn_of_missed)
                     yield Heard(reconnected)
@@ -154,6 +158,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                         yield CaughtUp()
                     if (nearer := connection.near.known()) not in (None, endpoint):
                         break
+                    response = await self._read(call)
                 if response is None or nearer is None:
                     self._check_complete(endpoint)
                     return
@@ -325,8 +330,10 @@ class ResumingReplay(ABC, Generic[_Request]):
             finally:
                 self._idle.cancel()
         else:
+            # The wait for a slot has used a part of the timeout.
+            left = max(self._deadline - asyncio.get_running_loop().time(), _SILENCE_SECONDS)
             try:
-                async with asyncio.timeout(_SILENCE_SECONDS if self._begun else self._timeout):
+                async with asyncio.timeout(_SILENCE_SECONDS if self._begun else min(left, self._timeout)):
                     response = await call.read()
             except TimeoutError:
                 raise DeadlineExceededError(f"no answer to a replay of {self._name}") from None

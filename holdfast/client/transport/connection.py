@@ -68,6 +68,9 @@ _FAREWELL_SECONDS = 5.0
 #: Only this many members of a client leave at once. A broker's gRPC has one queue for the messages of all
 #: streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
+#: Only this many replays of a client wait for their first message. A broker takes in new calls one by one,
+#: so thousands would time out in its queue, and their retries would keep that queue full.
+_OPENING_AT_ONCE = 64
 #: An address that led to another cluster is tried again after this time, in case its broker was replaced.
 _FOREIGN_SECONDS = 30.0
 #: If its broker cannot reach a standby, a new client waits this long to learn if the standby was promoted.
@@ -131,6 +134,7 @@ class Connection:
         #: The broker of the newest subscription. This is cleared when any subscription's stream ends.
         self.subscribed_at: Endpoint | None = None
         self.leaving = Throttle(_LEAVING_AT_ONCE)
+        self.opening = Throttle(_OPENING_AT_ONCE)
         self._preferred: Endpoint | None = None
         #: The result of the last search for the leader, until a call to it fails.
         self._leader: Endpoint | None = None
