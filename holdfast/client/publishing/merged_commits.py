@@ -32,7 +32,7 @@ _TURNS = 16
 
 
 class _Kind(NamedTuple):
-    """Describes the transactions that wait together, so that what holds up one kind holds up no other."""
+    """Describes the transactions that wait together, so that a delayed kind holds up no other."""
 
     topics: frozenset[str]
     delay_topics: frozenset[str]
@@ -77,7 +77,7 @@ class Merge:
 
 
 class MergedCommits:
-    """Merges only transactions that publish to the same topics, so that a delayed topic holds up no other.
+    """Merges only transactions of one kind, so that a delayed topic holds up no other.
 
     Args:
         begin: makes an empty transaction.
@@ -146,7 +146,7 @@ class MergedCommits:
             merge.send_rest_alone()
             return
         try:
-            results = await _send_merged(self._begin(), list(answers)) if answers else []
+            results = await _send_merged(self._begin(), list(answers)) if len(answers) > 1 else []
         except Exception as error:  # noqa: BLE001  (every caller raises it)
             for answer in answers.values():
                 if not answer.done():
