@@ -233,3 +233,9 @@ async def test_writes_go_to_the_leader_and_a_follower_relays_them_if_it_must(tmp
         results = {result.index: result async for response in call for result in response.results}
         assert results[0].response.delays
         assert b"UNKNOWN_TOPIC" in results[1].status
+
+
+async def test_concurrent_delays_share_a_request(running, sent):
+    _, _, bus = running
+    await asyncio.gather(*[bus.publish_later("out", b"v", delay=3600) for _ in range(10)])
+    assert (sizes(sent), len(await bus.delayed("out"))) == ([1, 9], 10)

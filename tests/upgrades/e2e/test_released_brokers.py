@@ -2,6 +2,8 @@
 
 import asyncio
 import itertools
+from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import patch
 
 import pytest
 
@@ -11,9 +13,10 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.client.consuming.lease_clock import LeaseClock
 from holdfast.client.handlers.prefetch import Prefetch
 from holdfast.client.publishing.reservations import Reservations
+from holdfast.client.publishing.transaction import Transaction
 from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import FailedPreconditionError
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, eventually_sync
 
 pytestmark = [
     pytest.mark.slow,
@@ -183,3 +186,25 @@ async def test_the_suspects_of_release_0_7_are_delivered_after_an_upgrade(tmp_pa
 
             await bus.run(signals=False)
     assert handled == [(offset, 1) for offset in range(8)]
+
+
+def test_the_threads_of_a_synchronous_client_share_commits_at_release_0_7(tmp_path):
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.SEVENTH_LEVEL)
+
+    def remind(number):
+        name = str(number)
+        bus.publish_later("t", b"0", delay=3600, name=name)
+        with bus.transaction() as tx:
+            tx.publish("t", name, idempotency_key=name)
+            tx.publish_later("t", name, delay=3600, name=name)
+        return number % 2 == 0 and bus.cancel_delayed("t", name)
+
+    with cluster, holdfast.connect_sync(cluster.endpoints) as bus, ThreadPoolExecutor(16) as pool:
+        bus.create_topic("t", idempotency_ttl_ms=60_000)
+        eventually_sync(lambda: bus.status().level == 7)
+        with patch.object(Transaction, "_commit", autospec=True, side_effect=Transaction._commit) as commits:
+            assert list(pool.map(remind, range(96))) == [True, False] * 48
+        assert sorted(int(each.value) for each in bus.delayed("t")) == list(range(1, 96, 2))
+        assert sorted(int(each.value) for each in bus.replay("t")) == list(range(96))
+    assert commits.call_count < 96 * 2 + 48
