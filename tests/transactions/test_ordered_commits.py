@@ -136,7 +136,15 @@ async def test_transactions_that_refuse_a_partial_repeat_are_judged_one_by_one(b
     assert await outcomes(calls) == ["tuple", "tuple", DuplicateKeysError.__name__, "tuple"]
 
 
-async def test_a_refused_call_fails_no_other_and_the_order_holds(bus):
+@pytest.mark.slow
+async def test_a_refused_call_fails_no_other_and_the_order_holds(bus, wire):
+    async def postpone_once(request, send, tries):
+        if [change.record.value for change in request.delays] == [b"2"]:
+            wire.fault = Wire().fault
+            raise NoLeaderError("an election")
+        return await send()
+
+    wire.fault = postpone_once
     await bus.set_schema("t", {"type": "integer"})
     calls = [delay(bus, value, "n") for value in (b"1", b"2", b"3")]
     calls = [delay(bus, b"0", "first"), *calls, delay(bus, b'"text"', "n"), delay(bus, b"4", "other")]
@@ -144,6 +152,7 @@ async def test_a_refused_call_fails_no_other_and_the_order_holds(bus):
     assert await waiting(bus) == {"first": b"0", "n": b"3", "other": b"4"}
 
 
+@pytest.mark.slow
 async def test_large_delays_share_requests_too(bus, wire):
     await asyncio.gather(*[delay(bus, bytes(100_000)) for _ in range(21)])
     assert wire.sizes == [1, 10, 10]
