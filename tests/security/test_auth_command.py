@@ -119,6 +119,9 @@ def test_a_token_that_could_not_be_printed_is_revoked(bus: Bus, monkeypatch: pyt
     class Full:
         encoding = "utf-8"
 
+        def isatty(self) -> bool:
+            return False
+
         def write(self, _text: str) -> None:
             raise OSError(28, "No space left on device")
 

@@ -1,4 +1,4 @@
-"""``holdfast auth``: who may do what, and the tokens by which programs show who they are."""
+"""Defines ``holdfast auth``, which manages grants and the tokens that identify programs."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any, get_args
 
 import typer
 
+from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import Yes
 from holdfast.cli.framework.times import parse_moment, parsing
-from holdfast.cli.output.printing import attributes, note, print_json, print_table, say, shown_second
+from holdfast.cli.output.printing import attributes, shown_second
+from holdfast.cli.output.results import Note, Result, Table
 from holdfast.common import identities
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.durations import relative_us
@@ -40,33 +42,23 @@ Pattern = Annotated[
         "'group:' limits the grant to that kind. The grant manage '*' allows everything.",
     ),
 ]
-_TIMEOUT = 10.0
 
 
-@app.command("allow")
-def allow(
-    identity: Identity,
-    action: Action,
-    pattern: Pattern,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "allow")
+def allow(session: Session, identity: Identity, action: Action, pattern: Pattern) -> Result:
     """Allow an identity to publish, consume or manage.
 
     Example: holdfast auth allow billing publish 'orders.*'
     """
-    from holdfast.cli.framework.session import with_client
-
-    with_client(endpoints, lambda bus: bus.allow(identity, _action(action), pattern, timeout=timeout))
-    if as_json:
-        print_json({"identity": identity, "action": action, "pattern": pattern})
-    else:
-        say(f"{identity} may {action} {pattern}")
+    session.call(lambda bus: bus.allow(identity, _action(action), pattern, timeout=session.timeout))
+    return Result(
+        {"identity": identity, "action": action, "pattern": pattern}, f"{identity} may {action} {pattern}"
+    )
 
 
-@app.command("allow-worker")
+@command(app, "allow-worker")
 def allow_worker(
+    session: Session,
     identity: Identity,
     group: Annotated[str, typer.Argument(metavar="GROUP", help="The group that the worker joins.")],
     topics: Annotated[
@@ -93,10 +85,7 @@ def allow_worker(
             help="A topic that the worker's handlers publish to. May be repeated.",
         ),
     ] = None,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Give a worker the minimum grants that it needs.
 
     The worker may join the group, but not change it. If the group exists and only the handler sets options
@@ -105,130 +94,85 @@ def allow_worker(
     Example: holdfast auth allow-worker billing invoices
     """
     from holdfast.cli.actions.worker_grants import plan_grants
-    from holdfast.cli.framework.session import with_client
 
     async def work(bus: holdfast.Client) -> list[Grant]:
-        grants = await plan_grants(bus, identity, group, topics or [], dead_letter, publishes or [], timeout)
+        grants = await plan_grants(
+            bus, identity, group, topics or [], dead_letter, publishes or [], session.timeout
+        )
         for grant in grants:
-            await bus.allow(identity, _action(grant.action), grant.pattern, timeout=timeout)
-            if not as_json:
-                say(f"{identity} may {grant.action} {grant.pattern}")
+            await bus.allow(identity, _action(grant.action), grant.pattern, timeout=session.timeout)
+            # Each grant is printed at once, because a later one may fail.
+            Result([], f"{identity} may {grant.action} {grant.pattern}").print()
         return grants
 
-    given = with_client(endpoints, work)
-    if as_json:
-        print_json({"grants": given})
+    return Result({"grants": session.call(work)})
 
 
-@app.command("disallow")
-def disallow(
-    identity: Identity,
-    action: Action,
-    pattern: Pattern,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "disallow")
+def disallow(session: Session, identity: Identity, action: Action, pattern: Pattern) -> Result:
     """Remove a grant.
 
     Give the same arguments as for `allow`. Other grants of the identity still apply.
     """
-    from holdfast.cli.framework.session import with_client
 
     async def work(bus: holdfast.Client) -> tuple[list[Grant], bool, str]:
-        before = await bus.grants(identity, timeout=timeout)
-        await bus.disallow(identity, _action(action), pattern, timeout=timeout)
+        before = await bus.grants(identity, timeout=session.timeout)
+        await bus.disallow(identity, _action(action), pattern, timeout=session.timeout)
         if any((grant.action, grant.pattern) == (action, pattern) for grant in before):
             return before, True, ""
-        # The settings of the brokers may allow it: no command changes them.
-        left = await bus.check_access(identity, _action(action), pattern, timeout=timeout)
+        # The brokers' settings may still allow the action, and no command can change those.
+        left = await bus.check_access(identity, _action(action), pattern, timeout=session.timeout)
         return before, False, f". {left.explanation}" if left.allowed else ""
 
-    before, changed, why = with_client(endpoints, work)
-    if as_json:
-        print_json({"identity": identity, "action": action, "pattern": pattern, "changed": changed})
-    elif changed:
-        say(f"{identity} no longer has a grant to {action} {pattern}")
-    else:
-        has = ", ".join(f"{grant.action} {grant.pattern}" for grant in before) or "none"
-        note(f"{identity} had no such grant, so nothing has changed; there are: {has}{why}")
+    before, changed, why = session.call(work)
+    facts = {"identity": identity, "action": action, "pattern": pattern, "changed": changed}
+    if changed:
+        return Result(facts, f"{identity} no longer has a grant to {action} {pattern}")
+    has = ", ".join(f"{grant.action} {grant.pattern}" for grant in before) or "none"
+    return Result(facts, Note(f"{identity} had no such grant, so nothing has changed; there are: {has}{why}"))
 
 
-@app.command("list")
-def list_grants(
-    identity: OneIdentity = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(app, "list")
+def list_grants(session: Session, identity: OneIdentity = "") -> Result:
     """List the grants."""
-    from holdfast.cli.framework.session import with_client
-
-    grants = with_client(endpoints, lambda bus: bus.grants(identity, timeout=timeout))
-    if as_json:
-        print_json({"grants": grants})
-    elif grants:
-        rows = [[grant.identity, grant.action, grant.pattern] for grant in grants]
-        print_table(["IDENTITY", "ACTION", "PATTERN"], rows)
-    else:
-        note("no grants; add one: holdfast auth allow IDENTITY publish TOPIC")
+    grants = session.call(lambda bus: bus.grants(identity, timeout=session.timeout))
+    rows = [[grant.identity, grant.action, grant.pattern] for grant in grants]
+    empty = "no grants; add one: holdfast auth allow IDENTITY publish TOPIC"
+    return Result({"grants": grants}, Table(["IDENTITY", "ACTION", "PATTERN"], rows, empty))
 
 
-@app.command("check")
+@command(app, "check")
 def check(
+    session: Session,
     identity: Identity,
     action: Action,
     name: Annotated[
         str, typer.Argument(metavar="NAME", help="A topic or a group, or '*' for the cluster itself.")
     ],
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Show whether an identity may perform an action, and why.
 
     The exit code is 1 if the action is not allowed.
     """
-    from holdfast.cli.framework.session import with_client
-
-    found = with_client(
-        endpoints, lambda bus: bus.check_access(identity, _action(action), name, timeout=timeout)
+    found = session.call(
+        lambda bus: bus.check_access(identity, _action(action), name, timeout=session.timeout)
     )
-    if as_json:
-        print_json(
-            {
-                "identity": found.identity,
-                "action": action,
-                "name": name,
-                "allowed": found.allowed,
-                "by": found.by,
-                "explanation": found.explanation,
-            }
-        )
-    else:
-        say(found.explanation)
-    if not found.allowed:
-        raise typer.Exit(1)
+    asked = {"identity": found.identity, "action": action, "name": name}
+    facts = asked | attributes(found, "allowed by explanation")
+    return Result(facts, found.explanation, exit_code=0 if found.allowed else 1)
 
 
-@app.command("whoami")
-def whoami(
-    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
-) -> None:
+@command(app, "whoami")
+def whoami(session: Session) -> Result:
     """Show the identity under which the brokers know you."""
-    from holdfast.cli.framework.session import with_client
-
-    found = with_client(endpoints, lambda bus: bus.check_access(timeout=timeout))
-    if as_json:
-        print_json({"identity": found.identity, "explanation": found.explanation})
-    else:
-        say(found.identity)
-        if found.explanation:
-            note(found.explanation)
+    found = session.call(lambda bus: bus.check_access(timeout=session.timeout))
+    explanation = Note(found.explanation) if found.explanation else None
+    return Result(attributes(found, "identity explanation"), found.identity, explanation)
 
 
-@token_app.command("create")
+@command(token_app, "create")
 def create_token(
+    session: Session,
     identity: Annotated[
         str,
         typer.Argument(
@@ -246,89 +190,57 @@ def create_token(
     purpose: Annotated[
         str, typer.Option("--note", metavar="TEXT", help="A note about the token's purpose.")
     ] = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+) -> Result:
     """Create a token and print it.
 
     The brokers keep no copy, so save the output: holdfast auth token create billing > token
     """
-    from holdfast.cli.framework.session import with_client
     from holdfast.common import tokens
 
     end = None if expires is None else _parse_end(expires)
 
     async def work(bus: holdfast.Client) -> str:
-        token = await bus.create_token(identity, expires=end, note=purpose, timeout=timeout)
+        token = await bus.create_token(identity, expires=end, note=purpose, timeout=session.timeout)
         found = tokens.parse(token)
         assert found is not None
         try:
-            if as_json:
-                print_json({"token": token, "id": found.id, "identity": identity})
-            else:
-                print(token)
+            Result({"token": token, "id": found.id, "identity": identity}, token).print()
             sys.stdout.flush()
         except OSError:
-            # Nobody has it, on a full disk for example.
-            await bus.revoke_token(found.id, timeout=timeout)
+            # The token could not be written, for example to a full disk, so nobody can use it.
+            await bus.revoke_token(found.id, timeout=session.timeout)
             raise
         return found.id
 
-    token_id = with_client(endpoints, work)
-    if not as_json:
-        note(
-            f"anyone with this token acts as {identity}; to revoke it, run: holdfast auth token "
-            f"revoke {token_id}"
-        )
+    revoke = f"holdfast auth token revoke {session.call(work)}"
+    return Result([], Note(f"anyone with this token acts as {identity}; to revoke it, run: {revoke}"))
 
 
-@token_app.command("list")
-def list_tokens(
-    identity: OneIdentity = "",
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+@command(token_app, "list")
+def list_tokens(session: Session, identity: OneIdentity = "") -> Result:
     """List the tokens, without their secrets."""
-    from holdfast.cli.framework.session import with_client
-
-    found = with_client(endpoints, lambda bus: bus.tokens(identity, timeout=timeout))
-    if as_json:
-        print_json({"tokens": [_token_as_dict(token) for token in found]})
-    elif found:
-        print_table(
-            ["ID", "IDENTITY", "CREATED", "EXPIRES", "NOTE"],
-            [
-                [
-                    token.id,
-                    token.identity,
-                    shown_second(token.created_at),
-                    shown_second(token.expires_at) or "never",
-                    token.note,
-                ]
-                for token in found
-            ],
-        )
-    else:
-        note("no tokens; create one: holdfast auth token create IDENTITY")
+    found = session.call(lambda bus: bus.tokens(identity, timeout=session.timeout))
+    columns = ["ID", "IDENTITY", "CREATED", "EXPIRES", "NOTE"]
+    rows = [
+        [it.id, it.identity, shown_second(it.created_at), shown_second(it.expires_at) or "never", it.note]
+        for it in found
+    ]
+    empty = "no tokens; create one: holdfast auth token create IDENTITY"
+    return Result({"tokens": [_token_as_dict(token) for token in found]}, Table(columns, rows, empty))
 
 
-@token_app.command("revoke")
+@command(token_app, "revoke")
 def revoke_token(
+    session: Session,
     token_id: Annotated[
         str, typer.Argument(metavar="ID", help="The ID that `holdfast auth token list` shows.")
     ],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    endpoints: Endpoints = DEFAULT_ENDPOINTS,
-    timeout: Timeout = _TIMEOUT,
-    as_json: Json = False,
-) -> None:
+    yes: Yes = False,
+) -> Result:
     """Revoke a token permanently.
 
     Within a second, all brokers refuse the token and end the calls that use it.
     """
-    from holdfast.cli.framework.session import with_client
     from holdfast.common import tokens
 
     if whole := tokens.parse(token_id.strip()):
@@ -337,10 +249,10 @@ def revoke_token(
         raise typer.BadParameter(
             f"{token_id!r} is not a token ID, which has 12 characters from a-z and 2-7.", param_hint="'ID'"
         )
-    listed = with_client(endpoints, lambda bus: bus.tokens(timeout=timeout))
+    listed = session.call(lambda bus: bus.tokens(timeout=session.timeout))
     found = next((token for token in listed if token.id == token_id), None)
     if found is None:
-        # Whoever mistypes the ID of a token that was lost must not take it for revoked.
+        # A user who mistypes the ID of a leaked token must not believe that it is revoked.
         raise InvalidArgumentError(f"there is no token {token_id}; `holdfast auth token list` shows all")
     whose = f"the token {token_id} of {found.identity}" + (f" ({found.note})" if found.note else "")
     confirm(
@@ -349,11 +261,8 @@ def revoke_token(
         f"Revoke {whose}? Programs that use it are disconnected.",
         "nothing was revoked",
     )
-    with_client(endpoints, lambda bus: bus.revoke_token(token_id, timeout=timeout))
-    if as_json:
-        print_json({"revoked": token_id})
-    else:
-        say(f"revoked {token_id}")
+    session.call(lambda bus: bus.revoke_token(token_id, timeout=session.timeout))
+    return Result({"revoked": token_id}, f"revoked {token_id}")
 
 
 def _action(text: str) -> Any:

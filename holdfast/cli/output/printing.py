@@ -9,7 +9,7 @@ import base64
 import json
 import re
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from datetime import datetime
 from typing import Any, TextIO
@@ -57,14 +57,6 @@ def shown_second(time: datetime | None) -> str | None:
 def print_json(value: object) -> None:
     """Print an object as one line of JSON."""
     print(plain(to_json(value)))
-
-
-def print_result(text: str, facts: Mapping[str, Any], *, as_json: bool) -> None:
-    """Print a result as a line of text, or as JSON."""
-    if as_json:
-        print_json(facts)
-    else:
-        say(text)
 
 
 def say(text: str) -> None:
