@@ -11,6 +11,7 @@ from holdfast.cli.commands import auth
 from holdfast.cli.framework import help_pages, session
 from holdfast.cli.framework.times import parse_moment, parse_position
 from holdfast.cli.run import command_tree, run
+from holdfast.text.time_text import epoch_us
 
 
 def walk(command, words=()):
@@ -102,7 +103,7 @@ def test_every_time_may_be_relative(words, option, monkeypatch):
 @pytest.mark.parametrize(("text", "minutes"), [("15m", -15), ("-15m", -15), ("+15m", 15), ("NOW", 0)])
 def test_a_time_without_a_sign_lies_back(text, minutes, monkeypatch):
     monkeypatch.setattr(time, "time_ns", lambda: 10**18)
-    assert parse_moment(text, "-") == parse_position(text, "-").number == 10**15 + minutes * 60_000_000
+    assert parse_moment(text, "-") == epoch_us(parse_position(text, "-")) == 10**15 + minutes * 60_000_000
 
 
 @pytest.mark.parametrize("text", ["15m", "+15m"])

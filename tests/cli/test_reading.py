@@ -26,4 +26,4 @@ def test_an_outage_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_longer_ago_than_the_calendar_is_its_beginning() -> None:
-    assert parse_position("-9999999d", "--from").for_client() == datetime.min.replace(tzinfo=UTC)
+    assert parse_position("-9999999d", "--from") == datetime.min.replace(tzinfo=UTC)

@@ -10,7 +10,7 @@ import typer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.cli.framework.times import At, parse_position
+from holdfast.cli.framework.times import parse_position
 from holdfast.text.durations import parse_duration_us
 from holdfast.text.time_text import format_time, parse_time
 
@@ -92,13 +92,12 @@ def test_times_out_of_any_calendar_stay_numbers() -> None:
 
 
 def test_positions() -> None:
-    assert parse_position("earliest", "--from") == At("earliest")
-    assert parse_position("latest", "--from") == At("latest")
-    assert parse_position("42", "--from") == At("offset", 42)
-    assert parse_position("1970-01-02", "--from") == At("time", 86_400_000_000)
+    assert parse_position("earliest", "--from") == "earliest"
+    assert parse_position("latest", "--from") == "latest"
+    assert parse_position("42", "--from") == 42
+    assert parse_position("1970-01-02", "--from") == datetime(1970, 1, 2, tzinfo=UTC)
     ago = parse_position("-15m", "--from")
-    assert ago.kind == "time"
-    assert abs(time.time() * 1e6 - 900e6 - ago.number) < 60e6
+    assert abs(time.time() - 900 - ago.timestamp()) < 60
     with pytest.raises(typer.BadParameter, match="'-15x' is not 'earliest'"):
         parse_position("-15x", "--from")
 

@@ -74,7 +74,7 @@ DELAYS = [
 ]
 FRONT_ENDS = {
     "python": lambda text: text,
-    "command": lambda text: times.parse_position(text, "--from").for_client(),
+    "command": lambda text: times.parse_position(text, "--from"),
     "page": lambda text: Fields(start=text).position("start"),
     "http": lambda text: parse_place(text, "start"),
 }

@@ -10,7 +10,6 @@ from typing import NamedTuple
 import holdfast
 from holdfast.cli.actions.exports import export_records
 from holdfast.cli.actions.reading import ReplayRequest
-from holdfast.cli.framework.times import At
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.errors import OffsetOutOfRangeError, StorageError
 
@@ -142,8 +141,8 @@ async def replay(system, topic, **options):
 async def export(system, topic, start, end, **options):
     def at(place):
         if isinstance(place, datetime):
-            return At("time", int(place.timestamp()) * 1_000_000)
-        return At("cut", cut=place) if isinstance(place, holdfast.Cut) else place and At(place)
+            return place.replace(microsecond=0)
+        return place
 
     plain = {"partitions": (), "follow": False, "limit": None, "basis": "record", "linearizable": True}
     request, file = ReplayRequest(topic, at(start), at(end), **plain, **options), io.BytesIO()

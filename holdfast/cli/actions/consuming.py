@@ -12,7 +12,6 @@ from typing import Any, Literal
 import holdfast
 from holdfast import GroupDefinition, GroupInfo, Retry
 from holdfast.cli.actions.reading import printer, say_waiting
-from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note
 from holdfast.errors import FailedPreconditionError, UnknownGroupError
 from holdfast.text.advice import pause_advice
@@ -39,7 +38,7 @@ class ConsumeRequest:
 
     topics: tuple[str, ...]
     group: str
-    start: At
+    start: datetime | holdfast.Cut | Literal["earliest", "latest"]
     limit: int | None
     idle: float | None
     name: str
@@ -83,7 +82,7 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:
         async with bus.subscribe(
             list(request.topics),
             request.group,
-            initial=_initial(request.start),
+            initial=request.start,
             name=request.name or None,
             on_event=outages.on_event,
         ) as subscription:
@@ -121,7 +120,7 @@ def _definition(request: ConsumeRequest, existing: GroupDefinition | None) -> Gr
     """Return the definition that the member asks for. It holds only the options that the user gave."""
     wants, fields = request.wants, dict[str, Any]()
     if existing is None:
-        fields |= {"topics": request.topics, "start": _initial(request.start)}
+        fields |= {"topics": request.topics, "start": request.start}
     elif existing.semantics == "exactly_once":
         raise FailedPreconditionError(
             f"records of group {request.group!r} are settled by transactions, which this command does not "
@@ -163,9 +162,3 @@ async def _print(
             await done(record)
         if left is not None:
             left -= 1
-
-
-def _initial(at: At) -> datetime | holdfast.Cut | Literal["earliest", "latest"]:
-    position = at.for_client()
-    assert not isinstance(position, int), "a group starts at no offset"
-    return position

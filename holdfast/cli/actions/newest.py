@@ -8,14 +8,15 @@ from collections.abc import Callable
 from contextlib import aclosing
 
 import holdfast
+from holdfast.cli.actions.reading import ReplayRequest, printer
 
 
 class Newest:
-    """Holds the newest records there are up to now, then hands out all that come, as they come.
+    """Keeps the newest records until the replay has caught up, and then passes each new record on.
 
     Args:
-        count: how many.
-        write: takes the records: the held ones in the order in which they were appended.
+        count: the number of records to keep.
+        write: receives the records. It receives the kept ones in the order of their append times.
     """
 
     def __init__(self, count: int, write: Callable[[holdfast.Record], object]) -> None:
@@ -43,54 +44,40 @@ class Newest:
         self._held.clear()
 
 
-async def print_newest(
-    bus: holdfast.Client,
-    topic: str,
-    count: int,
-    write: Callable[[holdfast.Record], object],
-    *,
-    partitions: tuple[int, ...],
-    follow: bool,
-    linearizable: bool,
-    key: bytes | None = None,
-    where: str | None = None,
-    skip_redriven: bool = False,
-) -> None:
-    """Write the newest ``count`` records of these partitions together; none are named: of all.
+async def print_newest(bus: holdfast.Client, request: ReplayRequest, count: int) -> None:
+    """Print the newest ``count`` records of the requested partitions together.
 
     With a filter, the whole topic is read, because the newest matches can lie anywhere.
     """
-    info = (await bus.topic(topic)).partition_info
-    read = {part.partition for part in info} if not partitions else set(partitions)
-    newest = Newest(count, write)
-    is_filtered = key is not None or where is not None or skip_redriven
+    assert isinstance(request.topic, str), "--last needs one topic"
+    info = (await bus.topic(request.topic)).partition_info
+    newest = Newest(count, printer())
+    is_filtered = request.key is not None or request.where is not None or request.skip_redriven
 
     def caught_up() -> None:
         newest.caught_up()
         sys.stdout.flush()
 
+    start = {
+        part.partition: max(part.start_offset, 0 if is_filtered else part.end_offset - part.removed - count)
+        for part in info
+        if not request.partitions or part.partition in request.partitions
+    }
     batches = bus.replay_batches(
-        topic,
-        start={
-            part.partition: max(
-                part.start_offset,
-                0 if is_filtered else part.end_offset - part.removed - count,
-            )
-            for part in info
-            if part.partition in read
-        },
-        where=where,
-        skip_redriven=skip_redriven,
-        partitions=partitions,
-        follow=follow,
-        linearizable=linearizable,
+        request.topic,
+        start=start,
+        where=request.where,
+        skip_redriven=request.skip_redriven,
+        partitions=request.partitions,
+        follow=request.follow,
+        linearizable=request.linearizable,
         on_caught_up=caught_up,
     )
     async with aclosing(batches):
         async for batch in batches:
             for record in batch.records():
-                if key in (None, record.key):
+                if request.key in (None, record.key):
                     newest.take(record)
-            if follow:
+            if request.follow:
                 sys.stdout.flush()
     caught_up()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 import holdfast
-from holdfast.cli.framework.times import At
+from holdfast.cli.framework.times import Position
 from holdfast.cli.output.printing import note, text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import wants_json
@@ -23,8 +23,8 @@ class ReplayRequest:
     """Holds the arguments of ``holdfast replay``."""
 
     topic: str | tuple[str, ...]
-    start: At
-    end: At | None
+    start: Position
+    end: Position | None
     partitions: tuple[int, ...]
     follow: bool
     limit: int | None
@@ -78,8 +78,8 @@ def replay(
 def replay_options(request: ReplayRequest, bar: ProgressBar) -> dict[str, Any]:
     """Return the request as keyword arguments of ``replay`` and ``replay_batches``."""
     return {
-        "start": request.start.for_client(),
-        "end": None if request.end is None else request.end.for_client(),
+        "start": request.start,
+        "end": request.end,
         "where": request.where,
         "skip_redriven": request.skip_redriven,
         "partitions": request.partitions,

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 import holdfast
-from holdfast.cli.framework.times import At
+from holdfast.cli.framework.times import Position
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, Table
 from holdfast.errors import FailedPreconditionError, HoldfastError
@@ -14,16 +14,21 @@ from holdfast.operations.seek_preview import preview_seek
 
 
 async def seek_topics(
-    bus: holdfast.Client, group: str, topics: Sequence[str], to: At, partitions: Sequence[int], timeout: float
+    bus: holdfast.Client,
+    group: str,
+    topics: Sequence[str],
+    to: Position,
+    partitions: Sequence[int],
+    timeout: float,
 ) -> holdfast.GroupInfo:
     """Move a group in each topic, and return the group. After a failure, say where it was moved.
 
     Args:
         topics: the topics to move in. Without any, the group moves in all its topics.
     """
-    if not topics and to.kind == "cut":
+    if not topics and isinstance(to, holdfast.Cut):
         # Brokers that know cuts check all topics before they move the group in any of them.
-        return await bus.seek_group(group, None, to.for_client(), timeout=timeout)
+        return await bus.seek_group(group, None, to, timeout=timeout)
     if not topics:
         topics = await _topics_of(bus, group, timeout)
     elif len(topics) > 1:
@@ -31,9 +36,7 @@ async def seek_topics(
             await bus.topic(topic, timeout=timeout)
     for done, topic in enumerate(topics):
         try:
-            moved = await bus.seek_group(
-                group, topic, to.for_client(), partitions=partitions, timeout=timeout
-            )
+            moved = await bus.seek_group(group, topic, to, partitions=partitions, timeout=timeout)
         except (HoldfastError, asyncio.CancelledError):
             if done:
                 left = ", ".join(topics[done:])
@@ -43,7 +46,12 @@ async def seek_topics(
 
 
 async def preview_topics(
-    bus: holdfast.Client, group: str, topics: Sequence[str], to: At, partitions: Sequence[int], timeout: float
+    bus: holdfast.Client,
+    group: str,
+    topics: Sequence[str],
+    to: Position,
+    partitions: Sequence[int],
+    timeout: float,
 ) -> Result:
     """Describe what ``seek_topics`` would do in each partition.
 
@@ -58,7 +66,7 @@ async def preview_topics(
             what = "every given partition of " if known else ""
             raise FailedPreconditionError(f"group {group!r} does not read {what}{topic!r}")
         chosen += [known[number] for number in sorted(set(partitions) or known)]
-    preview = await preview_seek(bus, chosen, to.for_client())
+    preview = await preview_seek(bus, chosen, to)
     names = ("topic", "partition", "from", "to", "again", "skipped")
     rows = [
         (it.lag.topic, it.lag.partition, it.lag.floor, it.to, it.again, it.skipped) for it in preview.moves

@@ -77,7 +77,7 @@ def consume(
     from holdfast.cli.actions.consuming import ConsumeRequest, MemberRequest, print_group
 
     initial = parse_position(start, "--from")
-    if initial.kind == "offset":
+    if isinstance(initial, int):
         raise typer.BadParameter(
             "a group starts at a time, earliest or latest; digits are an offset.", param_hint="'--from'"
         )

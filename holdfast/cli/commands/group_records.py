@@ -8,13 +8,7 @@ import typer
 
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm
-from holdfast.cli.framework.options import (
-    Group,
-    GroupTopics,
-    Limit,
-    Yes,
-    record_place,
-)
+from holdfast.cli.framework.options import Group, GroupTopics, Limit, Yes, record_place
 from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, wants_json
@@ -62,7 +56,7 @@ def seek(
     named = list(dict.fromkeys(topics or ()))
     for topic in named:
         check_given(topic, "--topic", "all topics of the group")
-    if not named and (partitions or at.kind == "offset"):
+    if not named and (partitions or isinstance(at, int)):
         raise typer.BadParameter("an offset or a partition belongs to a topic: give --topic.")
     if len(named) > 1:
         note("warning: the group moves in every --topic; release 0.3 used only the last one")

@@ -82,8 +82,8 @@ def start(
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")
     check_given(where, "--where", "all records")
-    first = parse_position(begin, "--from").for_client()
-    last = None if end is None else parse_position(end, "--to").for_client()
+    first = parse_position(begin, "--from")
+    last = None if end is None else parse_position(end, "--to")
     limit = _parse_rate(rate)
 
     def work(bus: holdfast.Client) -> Awaitable[holdfast.ReplayInfo]:

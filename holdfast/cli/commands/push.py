@@ -67,7 +67,7 @@ def push(
 
     secrets = read(secret_file).split()
     bearer_token = None if bearer_file is None else read(bearer_file)
-    position = parse_position(start, "--from").for_client()
+    position = parse_position(start, "--from")
     gone = False
 
     async def deliver(bus: holdfast.Client) -> None:

@@ -79,35 +79,15 @@ def replay(
     Each line has the record's place, event time, key and value. The records of one partition are in order.
     With several topics or a pattern, all records are in the order of the cluster's log.
     """
-    from holdfast.cli.actions.reading import ReplayRequest, print_replay, printer
+    from holdfast.cli.actions.newest import print_newest
+    from holdfast.cli.actions.reading import ReplayRequest, print_replay
     from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
-    key_bytes = original_bytes(key)
     if is_merged(topic) and (partitions or last is not None):
         raise typer.BadParameter("--partition and --last need the name of one topic.")
-    if last is not None:
-        if start != "earliest" or end is not None or limit is not None:
-            raise typer.BadParameter(
-                "it cannot be combined with --from, --to or --limit.", param_hint="'--last'"
-            )
-        from holdfast.cli.actions.newest import print_newest
-
-        session.call(
-            lambda bus: print_newest(
-                bus,
-                topics[0],
-                last,
-                printer(),
-                partitions=tuple(partitions or ()),
-                follow=follow,
-                linearizable=linearizable,
-                key=key_bytes,
-                where=where,
-                skip_redriven=skip_redriven,
-            ),
-        )
-        return
+    if last is not None and (start != "earliest" or end is not None or limit is not None):
+        raise typer.BadParameter("it cannot be combined with --from, --to or --limit.", param_hint="'--last'")
     request = ReplayRequest(
         topic=topic,
         start=parse_position(start, "--from"),
@@ -119,6 +99,6 @@ def replay(
         linearizable=linearizable,
         where=where,
         skip_redriven=skip_redriven,
-        key=key_bytes,
+        key=original_bytes(key),
     )
-    session.call(lambda bus: print_replay(bus, request))
+    session.call(lambda bus: print_replay(bus, request) if last is None else print_newest(bus, request, last))

@@ -87,7 +87,7 @@ def set_route(
     if not sources:
         raise typer.BadParameter("name the sources with --topic or --pattern.")
     _check_expressions(where, new_key)
-    begin = parse_position(start, "--start").for_client()
+    begin = parse_position(start, "--start")
     condition = None if (where or "").lower() == "none" else where
 
     route = session.call(
@@ -159,7 +159,7 @@ def seek(
 
     The route copies all matches from there on, including those that it has copied before.
     """
-    position = parse_position(to, "--to").for_client()
+    position = parse_position(to, "--to")
     where = "every partition"
     offsets: dict[int, int] = {}
     if partitions:

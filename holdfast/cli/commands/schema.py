@@ -96,7 +96,7 @@ def check(
 
     Example: holdfast schema check orders app:Event
     """
-    position = parse_position(start, "--from").for_client()
+    position = parse_position(start, "--from")
     loaded = None if schema is None else _load(schema)
     report = session.call(
         lambda bus: bus.check_schema(topic, loaded, start=position, where=where, timeout=session.timeout)

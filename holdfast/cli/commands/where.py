@@ -82,7 +82,7 @@ def where(
             "give a place, or --key, or a topic with one of --key, --trace and --idempotency-key."
         )
     topic, partition, offset = ("".join(words), 0, 0) if searches else _parse_place(words)
-    begin = parse_position(since, "--since").for_client()
+    begin = parse_position(since, "--since")
     key_bytes = original_bytes(key)
 
     async def find(bus: holdfast.Client) -> list[holdfast.FoundRecord]:

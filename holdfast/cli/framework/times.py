@@ -5,9 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import typer
 
@@ -22,22 +21,8 @@ if TYPE_CHECKING:
 _MIN_SECONDS = 0.1
 
 
-@dataclass(frozen=True, slots=True)
-class At:
-    """Names where reading starts or ends. ``number`` is an offset or microseconds since the epoch."""
-
-    kind: Literal["earliest", "latest", "offset", "time", "cut"]
-    number: int = 0
-    cut: Cut | None = None
-
-    def for_client(self) -> datetime | int | Cut | Literal["earliest", "latest"]:
-        """Return the position in the form that the client takes."""
-        if self.kind == "time":
-            return moment(self.number)
-        if self.kind == "cut":
-            assert self.cut is not None
-            return self.cut
-        return self.number if self.kind == "offset" else self.kind
+#: Where reading starts or ends, in the form that the client takes. An integer is an offset.
+Position: TypeAlias = "datetime | int | Cut | Literal['earliest', 'latest']"
 
 
 @contextmanager
@@ -52,11 +37,15 @@ def parsing(option: str | None) -> Iterator[None]:
         raise typer.BadParameter("it is too long.", param_hint=hint) from None
 
 
-def parse_position(text: str, option: str) -> At:
+def parse_position(text: str, option: str) -> Position:
     """Parse ``earliest``, ``latest``, an offset, a cut or a time."""
     with parsing(option):
         kind, number = positions.parse_position(text, time.time_ns() // 1000)
-        return At(kind, number, holdfast.Cut.parse(text.strip()) if kind == "cut" else None)
+        if kind == "cut":
+            return holdfast.Cut.parse(text.strip())
+        if kind == "time":
+            return moment(number)
+        return number if kind == "offset" else kind
 
 
 def parse_moment(text: str, option: str) -> int:

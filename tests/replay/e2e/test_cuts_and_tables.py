@@ -16,7 +16,6 @@ import holdfast
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.actions.reading import ReplayRequest, print_replay
 from holdfast.cli.app import app
-from holdfast.cli.framework.times import At
 from holdfast.cli.output import progress
 from holdfast.cli.output.results import output_format
 from holdfast.errors import FailedPreconditionError
@@ -120,7 +119,7 @@ class Terminal(io.StringIO):
 @pytest.mark.parametrize(("output", "has_bar"), [(io.StringIO, True), (Terminal, False)])
 async def test_a_replay_has_a_bar_unless_it_prints_to_the_terminal(address, monkeypatch, output, has_bar):
     stdout, stderr, topic = output(), Terminal(), f"bar.{has_bar}"
-    request = ReplayRequest(topic, At("earliest"), None, (), False, None, "record", False)
+    request = ReplayRequest(topic, "earliest", None, (), False, None, "record", False)
     monkeypatch.setattr(progress, "_PATIENCE", 0)
     monkeypatch.setenv("TERM", "xterm")
     async with holdfast.connect(address) as bus:
