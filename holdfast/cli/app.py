@@ -43,6 +43,7 @@ from holdfast.cli.commands import (
     worker,
 )
 from holdfast.cli.framework.arguments import ValuesCommand
+from holdfast.cli.framework.options import ContextName
 
 app = typer.Typer(
     name="holdfast",
@@ -78,6 +79,7 @@ def _root(
             help="Print the version and exit.",
         ),
     ] = False,
+    _context: ContextName = "",
 ) -> None:
     pass
 

@@ -15,9 +15,9 @@ from typing import Any
 
 import typer
 from typer.exceptions import TyperException
+from typer.main import get_command
 
 from holdfast.cli.app import app
-from holdfast.cli.framework.context_option import with_context
 from holdfast.cli.framework.help_pages import use_help_pages
 from holdfast.cli.framework.repeated_options import warn_of_repeats
 from holdfast.cli.framework.synonyms import add_synonyms
@@ -34,7 +34,8 @@ def command_tree(only: str | None = None) -> Any:
     Args:
         only: if this names a command, the others are left out, because building them takes time.
     """
-    tree = with_context(_narrowed(only))
+    tree = get_command(_narrowed(only))
+    tree.params.sort(key=lambda param: "--context" in param.opts)  # The help lists it after Typer's options.
     add_synonyms(tree)
     warn_of_repeats(tree)
     use_help_pages(tree)
@@ -55,7 +56,7 @@ def run(arguments: Sequence[str]) -> int:
     failed = USAGE if "apply" in arguments[:1] else FAILED
     try:
         tree = command_tree(arguments[0] if arguments else None)
-        # What options leave behind is this command's alone.
+        # Options set context variables, which must not outlive this command.
         result = copy_context().run(tree, args=list(arguments), prog_name="holdfast", standalone_mode=False)
         sys.stdout.flush()
         return result if isinstance(result, int) else 0
@@ -72,7 +73,7 @@ def run(arguments: Sequence[str]) -> int:
         report(FailedPreconditionError(str(error)), as_json=as_json)
         return failed
     except SystemExit as stop:
-        if isinstance(stop.__context__, BrokenPipeError):  # which Typer takes for a failure
+        if isinstance(stop.__context__, BrokenPipeError):  # Typer treats that as a failure.
             return _reader_left()
         raise
     except BrokenPipeError:
@@ -82,7 +83,7 @@ def run(arguments: Sequence[str]) -> int:
         note(f"holdfast: {where}{error.strerror or error}")
         return failed
     except Exception as error:
-        # A fault of ours. The person at the terminal gets a line; whoever looks into it, the whole story.
+        # This is a bug in Holdfast. The user gets one line, and the traceback on request.
         if os.environ.get("HOLDFAST_CLI_TRACEBACK"):
             raise
         report(
@@ -93,7 +94,7 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _reader_left() -> int:
-    """Whoever read our output has seen enough (`holdfast replay TOPIC | head`): that is no failure."""
+    """Return 0, because a reader may close the pipe early, as in `holdfast replay TOPIC | head`."""
     # The interpreter flushes once more when it ends.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     return 0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from typer.core import TyperOption
+from typer.main import get_command
 
 from holdfast.cli.app import app
-from holdfast.cli.framework.context_option import with_context
 from holdfast.cli.framework.repeated_options import warn_of_repeats
 from holdfast.cli.run import FAILED, command_tree, run
 
@@ -26,7 +26,7 @@ def value_of(command, option, *values):
 
 
 def test_every_option_keeps_both_values_or_takes_the_last_with_a_warning(capsys):
-    tree = with_context(app)
+    tree = get_command(app)
     warn_of_repeats(tree)
     options = list(options_of(tree))
     assert len(options) > 200

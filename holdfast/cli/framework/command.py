@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import typer
 from typer.core import TyperCommand
 
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, ContextName, Endpoints, Json, Timeout
 from holdfast.cli.output.results import Result, output_format
 
 if TYPE_CHECKING:
@@ -53,8 +53,8 @@ def command(
 ) -> Callable[[_Function], Command]:
     """Return a decorator that adds the shared options to a function, and prints the result that it returns.
 
-    Every command gets --json. If its first parameter is ``session``, it also gets --endpoint and --timeout.
-    The help lists these two before the function's keyword-only parameters.
+    Every command gets --json. If its first parameter is ``session``, it also gets --endpoint, --context
+    and --timeout. The help lists these three before the function's keyword-only parameters.
 
     Args:
         group: the group to which the command is added under ``name``. Without it, the caller adds it.
@@ -86,7 +86,10 @@ class Command:
         shared = []
         if self._connects:
             del own[0]
-            shared.append(_option("endpoints", Endpoints, DEFAULT_ENDPOINTS))
+            shared += [
+                _option("endpoints", Endpoints, DEFAULT_ENDPOINTS),
+                _option("context", ContextName, ""),
+            ]
         if self._timeout is not None:
             shared.append(_option("timeout", Timeout, self._timeout))
         first = [each for each in own if each.kind is not Parameter.KEYWORD_ONLY]
@@ -96,6 +99,7 @@ class Command:
         self, *arguments: Any, endpoints: str = DEFAULT_ENDPOINTS, as_json: bool = False, **options: Any
     ) -> None:
         if self._connects:
+            options.pop("context", None)  # The option's callback has stored the value.
             timeout = 0.0 if self._timeout is None else options.pop("timeout", self._timeout)
             arguments = (Session(endpoints, timeout), *arguments)
         with output_format(as_json=as_json):

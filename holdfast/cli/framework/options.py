@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from holdfast.cli.framework.repeated_options import warn_overridden
 from holdfast.cli.framework.times import parse_seconds, parsing
 from holdfast.common.local_addresses import LOCAL
 from holdfast.settings.groups import GROUP_SETTINGS
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 DEFAULT_ENDPOINTS = ",".join(LOCAL)
 #: Stands for the addresses if the command line has no ``--endpoint``.
 _NOT_GIVEN = ""
-#: The value of ``--context``, which ``context_option.py`` adds to every command with ``--endpoint``.
+#: The value of ``--context``, which may stand before the command or behind it.
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 #: The value of ``--endpoint``, by which a confirmation names the cluster.
 ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
@@ -85,6 +86,23 @@ def _as_given(context: typer.Context, endpoints: str) -> str:
     return ENDPOINTS.get()
 
 
+def _remember_context(name: str) -> str:
+    if name:
+        if CONTEXT.get() not in (None, name):
+            warn_overridden("--context")
+        CONTEXT.set(name)
+    return name
+
+
+ContextName = Annotated[
+    str,
+    typer.Option(
+        "--context",
+        metavar="NAME",
+        help="Use the cluster that `holdfast context add` saved under this name.",
+        callback=_remember_context,
+    ),
+]
 Endpoints = Annotated[
     str,
     typer.Option(
