@@ -103,13 +103,13 @@ def _describe_status(found: ArchiveStatus) -> Iterator[Text]:
     if not found.location:
         yield Note("no archive yet; set one: holdfast archive set LOCATION")
         return
-    yield (f"location: {found.location}")
+    yield f"location: {found.location}"
     empty = "no topic is archived; choose one: holdfast topic update TOPIC --archive-after 1d"
     yield Table(["TOPIC", "AFTER", "ARCHIVED", "SIZE", "WAITING"], list(map(_row, found.topics)), empty)
     for line in describe_ranges(gap for topic in found.topics for gap in topic.gaps):
-        yield (f"gap: {line} were lost and given up")
+        yield f"gap: {line} were lost and given up"
     if found.expired_objects:
-        yield (f"{counted(found.expired_objects, 'expired object')} will be deleted")
+        yield f"{counted(found.expired_objects, 'expired object')} will be deleted"
 
 
 def _row(topic: ArchivedTopic) -> list[object]:
@@ -154,10 +154,7 @@ def unknown(
 def verify(
     session: Session,
     topic: Annotated[
-        str,
-        typer.Argument(
-            metavar="[TOPIC]", help="The topic to check. Default: all topics.", show_default=False
-        ),
+        str, typer.Argument(metavar="[TOPIC]", help="The topic to check. Default: all topics.")
     ] = "",
 ) -> Result:
     """Have a broker download and check all archived records.
@@ -179,10 +176,10 @@ def _describe_report(report: ArchiveReport) -> Iterator[Text]:
     if rows:
         yield Table(["TOPIC", "PARTITION", "FIRST", "LAST", "MISSING OR DAMAGED OBJECT"], rows)
     verdict = "all are intact" if report.ok else f"{counted(report.damaged_offsets, 'offset')} cannot be read"
-    yield (f"checked {counted(report.records, 'archived record')}: {verdict}")
+    yield f"checked {counted(report.records, 'archived record')}: {verdict}"
     for each in report.objects:
         if not each.damage:
-            yield (f"{each.name} of {each.topic} is damaged where it holds no records")
+            yield f"{each.name} of {each.topic} is damaged where it holds no records"
     if not report.ok:
         yield Note(NO_MARKER if report.marker_missing else WAYS_OUT)
 

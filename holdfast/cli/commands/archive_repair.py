@@ -41,10 +41,7 @@ def repair(
         str, typer.Option("--from", metavar="BACKUP", help="The directory or URL of a backup.")
     ],
     topic: Annotated[
-        str,
-        typer.Argument(
-            metavar="[TOPIC]", help="The topic to repair. Default: all topics.", show_default=False
-        ),
+        str, typer.Argument(metavar="[TOPIC]", help="The topic to repair. Default: all topics.")
     ] = "",
     yes: Yes = False,
 ) -> None:

@@ -30,9 +30,7 @@ app.add_typer(token_app, name="token")
 Identity = Annotated[
     str, typer.Argument(metavar="IDENTITY", help="The name in a certificate or token, or 'anonymous'.")
 ]
-OneIdentity = Annotated[
-    str, typer.Argument(metavar="[IDENTITY]", help="Show only this identity.", show_default=False)
-]
+OneIdentity = Annotated[str, typer.Argument(metavar="[IDENTITY]", help="Show only this identity.")]
 Action = Annotated[str, typer.Argument(metavar="ACTION", help="The action: publish, consume or manage.")]
 Pattern = Annotated[
     str,

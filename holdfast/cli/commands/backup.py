@@ -230,7 +230,7 @@ def _describe_catalog(catalog: Catalog) -> Iterator[Text]:
             f"every time from {format_time(found.from_us)} to {format_time(found.until_us)}"
         )
     for name in catalog.damaged:
-        yield (f"damaged: {name}")
+        yield f"damaged: {name}"
 
 
 @command(app, "verify")
@@ -361,22 +361,22 @@ def _describe_restore(done: Restored, data_dir: Path, node_id: str, archive: str
         f"{data_dir} holds log index {done.index}, {format_time(done.time_us)}: "
         f"{counted(done.records, 'record')} in {counted(done.partitions, 'partition')}"
     )
-    yield (f"the data up to log index {done.checked} matches the checksums that the cluster reported")
+    yield f"the data up to log index {done.checked} matches the checksums that the cluster reported"
     for line in describe_ranges(done.gaps):
-        yield (f"gap: {line} were not restored, because they are missing or damaged in the backup")
+        yield f"gap: {line} were not restored, because they are missing or damaged in the backup"
     if done.archive:
-        yield (f"the archive of the new cluster is {done.archive}")
+        yield f"the archive of the new cluster is {done.archive}"
     elif archive is not None:
-        yield (f"{archive} was not used, because the cluster had no archive at that log index")
+        yield f"{archive} was not used, because the cluster had no archive at that log index"
     if done.delayed:
         yield (
             f"{done.delayed:,} delayed records wait; {done.overdue:,} are overdue and will be delivered at "
             "once, even if the old cluster has delivered them"
         )
     if done.erased:
-        yield (f"{done.erased:,} records were erased again, because their keys were erased later")
+        yield f"{done.erased:,} records were erased again, because their keys were erased later"
     if done.needs_vacuum:
-        yield (f"remove the bytes of erased records: holdfast vacuum --data-dir {shlex.quote(str(data_dir))}")
+        yield f"remove the bytes of erased records: holdfast vacuum --data-dir {shlex.quote(str(data_dir))}"
     if done.tokens:
         yield (
             f"{done.tokens:,} tokens work again, including any that were revoked after the backup; "
@@ -384,7 +384,7 @@ def _describe_restore(done: Restored, data_dir: Path, node_id: str, archive: str
         )
     named = "" if node_id == "n1" else f" --node-id {node_id}"
     named += "" if done.cluster == "holdfast" else f" --set cluster_id={done.cluster}"
-    yield (f"start the broker: holdfast serve --data-dir {shlex.quote(str(data_dir))}{named}")
+    yield f"start the broker: holdfast serve --data-dir {shlex.quote(str(data_dir))}{named}"
 
 
 def _duration(text: str, option: str) -> float:

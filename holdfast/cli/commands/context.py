@@ -22,7 +22,7 @@ app = typer.Typer(
     no_args_is_help=True,
 )
 
-Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the context.", show_default=False)]
+Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the context.")]
 
 
 @command(app, "add")
@@ -36,7 +36,6 @@ def add(
             metavar="HOST:PORT[,…]",
             help="The address of one or more brokers. By default, the port for certificates is the plain "
             "port + 3, and the port for tokens is the plain port + 2.",
-            show_default=False,
         ),
     ],
     certificate: Annotated[
@@ -44,26 +43,17 @@ def add(
         typer.Option(
             metavar="FOLDER",
             help="A folder with ca.crt, tls.crt and tls.key, as `holdfast security` creates it.",
-            show_default=False,
         ),
     ] = None,
     ca: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="The cluster's CA certificate, for TLS.", show_default=False),
+        Path | None, typer.Option(metavar="FILE", help="The cluster's CA certificate, for TLS.")
     ] = None,
-    cert: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Your certificate.", show_default=False)
-    ] = None,
-    key: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="The private key for --cert.", show_default=False)
-    ] = None,
+    cert: Annotated[Path | None, typer.Option(metavar="FILE", help="Your certificate.")] = None,
+    key: Annotated[Path | None, typer.Option(metavar="FILE", help="The private key for --cert.")] = None,
     token_file: Annotated[
         Path | None,
         typer.Option(
-            "--token-file",
-            metavar="FILE",
-            help="A file with your token, instead of a certificate.",
-            show_default=False,
+            "--token-file", metavar="FILE", help="A file with your token, instead of a certificate."
         ),
     ] = None,
     replace: Annotated[
@@ -106,9 +96,7 @@ def add(
 
 @command(app, "use")
 def use(
-    name: Annotated[
-        str, typer.Argument(metavar="[NAME]", help="The name of the context.", show_default=False)
-    ] = "",
+    name: Annotated[str, typer.Argument(metavar="[NAME]", help="The name of the context.")] = "",
     none: Annotated[bool, typer.Option("--none", help="Use the brokers on this machine again.")] = False,
 ) -> Result:
     """Set the default context for commands and programs."""
@@ -138,7 +126,6 @@ def show(
         typer.Argument(
             metavar="[NAME]",
             help="The name of the context. Default: the settings that a command would use now.",
-            show_default=False,
         ),
     ] = "",
 ) -> Result:

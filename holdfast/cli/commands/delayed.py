@@ -36,10 +36,7 @@ def list_delayed(
         str | None, typer.Option("--key", "-k", metavar="KEY", help="Show only the records with this key.")
     ] = None,
     after: Annotated[
-        str,
-        typer.Option(
-            "--after", metavar="CURSOR", help="Continue where an earlier list ended.", show_default=False
-        ),
+        str, typer.Option("--after", metavar="CURSOR", help="Continue where an earlier list ended.")
     ] = "",
 ) -> None:
     """List a topic's delayed records in the order of delivery."""

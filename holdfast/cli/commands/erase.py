@@ -77,9 +77,9 @@ def _describe(done: EraseResult, keys: int, dry_run: bool) -> Iterator[Text]:
     covered = ", ".join(done.topics)
     if done.records or done.delayed:
         counts = counted(done.records, "record"), counted(done.delayed, "delayed record")
-        yield (f"{'would erase' if dry_run else 'erased'} {' and '.join(counts)} from {covered}")
+        yield f"{'would erase' if dry_run else 'erased'} {' and '.join(counts)} from {covered}"
     else:
-        yield (f"no record in {covered} has {'this key' if keys == 1 else 'one of these keys'}")
+        yield f"no record in {covered} has {'this key' if keys == 1 else 'one of these keys'}"
     if done.other_topics:
         yield Note(f"copies may be in {', '.join(done.other_topics)}; add them with --topic")
     if done.hidden_topics:

@@ -76,8 +76,8 @@ def _describe(
     from holdfast.cluster.names import AUDIT_TOPIC
 
     for name, count in files.items():
-        yield (f"{name}: {counted(count, 'record')}")
-    yield (f"exported {counted(sum(files.values()), 'record')} that {lost.other_id} never got")
+        yield f"{name}: {counted(count, 'record')}"
+    yield f"exported {counted(sum(files.values()), 'record')} that {lost.other_id} never got"
     yield Note(
         f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}"
     )

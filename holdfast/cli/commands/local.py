@@ -42,7 +42,6 @@ def up(
             "--secure/--plain",
             help="--secure encrypts all connections and requires a certificate or token. --plain turns "
             "both off. Default: the mode of the last run.",
-            show_default=False,
         ),
     ] = None,
     with_console: Annotated[

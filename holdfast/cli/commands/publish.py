@@ -38,11 +38,7 @@ def publish(
     topic: Topic,
     values: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="[VALUE]…",
-            help="Each value becomes one record. '-' reads standard input.",
-            show_default=False,
-        ),
+        typer.Argument(metavar="[VALUE]…", help="Each value becomes one record. '-' reads standard input."),
     ] = None,
     file: Annotated[
         Path | None,

@@ -28,10 +28,7 @@ Identity = Annotated[
 Topic = Annotated[
     str,
     typer.Option(
-        "--topic",
-        metavar="TOPIC",
-        help="The topic that the quota applies to. Default: all topics.",
-        show_default=False,
+        "--topic", metavar="TOPIC", help="The topic that the quota applies to. Default: all topics."
     ),
 ]
 

@@ -108,11 +108,11 @@ def check(
 
 def _describe_check(topic: str, report: holdfast.SchemaReport) -> Iterator[Text]:
     deletions = f"; deletions skipped: {report.deletions:,}" if report.deletions else ""
-    yield (f"records of {topic}: {report.checked:,} checked, {report.failed:,} failed{deletions}")
+    yield f"records of {topic}: {report.checked:,} checked, {report.failed:,} failed{deletions}"
     if rows := [(each.records, each.partition, each.offset, each.error) for each in report.problems]:
         yield Table(["RECORDS", "PARTITION", "FIRST OFFSET", "ERROR"], rows)
     if unlisted := report.failed - sum(each.records for each in report.problems):
-        yield (f"records with other errors: {unlisted:,}")
+        yield f"records with other errors: {unlisted:,}"
     if report.ignored:
         yield Table(["RECORDS", "IGNORED FIELD"], [(count, path) for path, count in report.ignored])
 

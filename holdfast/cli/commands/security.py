@@ -47,9 +47,7 @@ Days = Annotated[
 
 @command(app, "init")
 def init(
-    directory: Annotated[
-        Path, typer.Argument(metavar="[DIR]", help="The directory to create.", show_default=True)
-    ] = _DIRECTORY,
+    directory: Annotated[Path, typer.Argument(metavar="[DIR]", help="The directory to create.")] = _DIRECTORY,
     nodes: Nodes = None,
     admin: Annotated[
         str,
@@ -131,7 +129,6 @@ def show(
         typer.Argument(
             metavar="[PATH]",
             help="A directory from `holdfast security init`, a folder with tls.crt, or a certificate file.",
-            show_default=True,
         ),
     ] = _DIRECTORY,
     problems_only: Annotated[

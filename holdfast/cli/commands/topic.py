@@ -215,7 +215,7 @@ def _describe(topic: TopicInfo) -> Iterator[Text]:
         kept += f"; idempotency keys are remembered for {human_duration(topic.idempotency_ttl_ms)}"
     if topic.priority != "normal":
         kept += f"; priority {topic.priority}"
-    yield (f"{topic.name}: {topic.partitions} {many}; {kept}")
+    yield f"{topic.name}: {topic.partitions} {many}; {kept}"
     yield from describe_limits(topic)
     if topic.partition_info:
         rows = [

@@ -135,7 +135,6 @@ def import_topic(
             "--partition-by",
             help="Keep the exported partitions (export), or choose partitions by key (key). Default: by "
             "key if the two topics have different numbers of partitions.",
-            show_default=False,
         ),
     ] = None,
     skip: Skip = 0,

@@ -154,20 +154,20 @@ def _describe(event: Event) -> Iterator[Text]:
         if found.routed_from
         else ""
     )
-    yield (f"{format_place(found.topic, found.partition, found.offset)}  {appended}{origin}")
+    yield f"{format_place(found.topic, found.partition, found.offset)}  {appended}{origin}"
     if isinstance(record, Exception):
-        yield (f"the value cannot be read: {record}")
+        yield f"the value cannot be read: {record}"
     elif record is not None:
         key = "no key" if record.key is None else f"key {preview(record.key)}"
-        yield (f"{key}  event time {shown_time(record.timestamp)}")
-        yield (f"value\t{preview(record.value, _VALUE_LENGTH)}")
+        yield f"{key}  event time {shown_time(record.timestamp)}"
+        yield f"value\t{preview(record.value, _VALUE_LENGTH)}"
     if found.groups:
         yield Table(
             ["GROUP", "STATE", "DETAILS"],
             [[each.group, _stage(each), _details(each, errors.get(each.group))] for each in found.groups],
         )
     else:
-        yield ("no group that you may see reads it")
+        yield "no group that you may see reads it"
     if found.routes:
         rows = [[each.route, each.stage, _route_details(each)] for each in found.routes]
         yield Table(["ROUTE", "RESULT", "DETAILS"], rows)

@@ -70,16 +70,16 @@ def group_result(group: GroupInfo, diagnosis: GroupDiagnosis | None = None) -> R
 
 
 def _describe(group: GroupInfo, diagnosis: GroupDiagnosis | None) -> Iterator[Text]:
-    yield (f"{group.name}: {_summary(group)}")
+    yield f"{group.name}: {_summary(group)}"
     if diagnosis is not None:
-        yield (diagnosis.in_words(group.definition))
+        yield diagnosis.in_words(group.definition)
     if group.last_filter_error_at is not None:
-        yield (f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})")
+        yield f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})"
     if group.missed:
-        yield (f"the group has {group.missed_in_words}")
+        yield f"the group has {group.missed_in_words}"
     for member in group.members if group.dropped_topics else ():
         if dropped := [name for name in member.topics if name in group.dropped_topics]:
-            yield (f"member {member.id} names {', '.join(dropped)}, which the group no longer reads")
+            yield f"member {member.id} names {', '.join(dropped)}, which the group no longer reads"
     if group.redeliveries:
         yield Table(
             ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],
