@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 from holdfast.cli.local.background import Background, stop
 from holdfast.common.portability import exclusive_lock, require_broker_system
-from holdfast.errors import DeadlineExceededError, FailedPreconditionError, PortInUseError, UnavailableError
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError, PortInUseError
 
 if TYPE_CHECKING:
     from holdfast.cli.local.security import LocalSecurity
 
 _PORT_STEP = 10
-#: The port for callers with a certificate is so far above that for plain text.
+#: The distance from a broker's plain port to its port for certificates.
 _CERTIFICATE_PORT = 3
 #: The content of the file `members`; a crash can leave it empty.
 _MEMBERS = r"(n1=\S+)?"
@@ -53,7 +53,7 @@ class LocalBrokers:
     def __init__(self, directory: Path, port: int | None = None, secure: bool | None = None) -> None:
         require_broker_system("running brokers")
         self.directory = directory.absolute()
-        # There while the brokers are secure.
+        # This file exists while the brokers are secure.
         self._secured = self.directory / "secured"
         self.security: LocalSecurity | None = None
         if self._secured.exists() if secure is None else secure:
@@ -74,13 +74,12 @@ class LocalBrokers:
         return broker.client if self.security is None else f"{host}:{int(port) + _CERTIFICATE_PORT}"
 
     def up(self, timeout: float) -> Started:
-        """Start what does not run and wait until a majority names one leader.
+        """Start the brokers that are not running, and wait until all name the same leader.
 
         Raises:
-            UnavailableError: a broker ended at once; its last log line is in the message. Those that
-                this call had started are stopped.
             DeadlineExceededError: no leader within ``timeout`` seconds.
-            FailedPreconditionError: the brokers run with other ports.
+            FailedPreconditionError: the brokers run with other ports, or a broker ended. In that case, the
+                message has its last log line, and the brokers that this call started are stopped.
         """
         with self.lock():
             self._check_running()
@@ -89,14 +88,14 @@ class LocalBrokers:
             started = {broker: self._start(broker) for broker in self.brokers if broker.pid() is None}
             try:
                 leader = self._wait_leader(started, timeout)
-            except UnavailableError:
+            except FailedPreconditionError:
                 # All or nothing: the others would wait for the one that cannot start.
                 stop(list(started))
                 raise
             return Started(leader, tuple(broker.node_id for broker in started))
 
     def down(self) -> list[str]:
-        """Stop those that run, politely first; their node ids."""
+        """Stop the running brokers, and return their IDs."""
         if not self.directory.is_dir():
             return []
         with self.lock():
@@ -154,7 +153,8 @@ class LocalBrokers:
             named: list[str] = []
             for broker in self.brokers:
                 if broker.pid() is None:
-                    raise UnavailableError(f"broker {broker.node_id} ended: {_why(broker)}")
+                    # The same command would fail again. If the cause may pass, the broker's own line says so.
+                    raise FailedPreconditionError(f"broker {broker.node_id} ended: {_why(broker)}")
                 if broker in log_starts and not broker.has_logged(" is serving: ", log_starts[broker]):
                     # Until the broker has its ports, an answer would come from another program.
                     continue
@@ -185,7 +185,7 @@ def _check_own(file: Path, content: str) -> None:
 def _why(broker: LocalBroker) -> str:
     words = broker.last_words()
     if f"[{PortInUseError.reason}]" in words:
-        # What follows the semicolon tells of an option of `serve`.
+        # The text after the semicolon names an option of `serve`, which `up` does not have.
         return (
             f"{words.partition(';')[0]}; if you ran `holdfast up` in another folder, those brokers still "
             "run, and `holdfast down` in that folder stops them; otherwise stop the process that uses the "

@@ -430,6 +430,7 @@ def test_up_is_all_or_nothing(holdfast: Holdfast) -> None:
     assert len(lines) == 1
     assert lines[0].startswith(f"holdfast: broker n2 ended: cannot listen on 127.0.0.1:{port + 10}")
     assert "`holdfast up --port PORT`" in lines[0]
+    assert "a retry may succeed" not in lines[0]
     assert "no broker was running in holdfast-data/local" in holdfast("down").stdout
 
 
