@@ -139,13 +139,8 @@ async def replay(system, topic, **options):
 
 
 async def export(system, topic, start, end, **options):
-    def at(place):
-        if isinstance(place, datetime):
-            return place.replace(microsecond=0)
-        return place
-
     plain = {"partitions": (), "follow": False, "limit": None, "basis": "record", "linearizable": True}
-    request, file = ReplayRequest(topic, at(start), at(end), **plain, **options), io.BytesIO()
+    request, file = ReplayRequest(topic, start, end, **plain, **options), io.BytesIO()
     with logged() as warnings:
         await export_records(system.bus, request, file, ProgressBar(""))
     return [from_json(json.loads(line)) for line in file.getvalue().splitlines()], mentions_retention(

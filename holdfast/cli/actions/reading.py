@@ -26,10 +26,10 @@ class ReplayRequest:
     start: Position
     end: Position | None
     partitions: tuple[int, ...]
-    follow: bool
-    limit: int | None
-    basis: Literal["record", "append"]
-    linearizable: bool
+    follow: bool = False
+    limit: int | None = None
+    basis: Literal["record", "append"] = "record"
+    linearizable: bool = False
     where: str | None = None
     skip_redriven: bool = False
     key: bytes | None = None

@@ -10,6 +10,7 @@ from holdfast.cli.commands.cluster_changes import register
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.results import Result, Table, wants_json
+from holdfast.errors import DeadlineExceededError
 from holdfast.text.sizes import counted
 
 app = typer.Typer(help="Inspect the cluster, and add or remove brokers.", no_args_is_help=True)
@@ -45,7 +46,6 @@ def status(
     """
     from holdfast.cli.actions.cluster_waiting import wait_until_ready
     from holdfast.cli.output.cluster_health import check_health, describe_status, status_dict
-    from holdfast.errors import DeadlineExceededError
 
     if wait:
         view, unready = session.call_unopened(

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Annotated
+from dataclasses import dataclass
+from inspect import signature
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.framework.command import Session, command
+from holdfast.cli.framework.command import Session, add_options, command
 from holdfast.cli.framework.confirming import check_given, confirm
 from holdfast.cli.framework.options import Limit, Yes, record_place
 from holdfast.cli.framework.times import parse_moment
@@ -25,85 +27,109 @@ Topic = Annotated[
         metavar="TOPIC", help="The dead-letter topic, or the place of one dead letter, such as 'dead[0]@3'."
     ),
 ]
-Group = Annotated[
-    str | None, typer.Option("--group", "-g", metavar="GROUP", help="Select the dead letters of this group.")
-]
-Origin = Annotated[
-    str | None,
-    typer.Option("--origin", metavar="TOPIC", help="Select dead letters that came from this topic."),
-]
-Error = Annotated[
-    str | None,
-    typer.Option(
-        "--error", metavar="TEXT", help="Select dead letters with this text in one of their errors."
-    ),
-]
-Key = Annotated[str | None, typer.Option("--key", metavar="KEY", help="Select dead letters with this key.")]
-Since = Annotated[
-    str | None,
-    typer.Option(
-        "--since",
-        metavar="TIME",
-        help="Select records that became dead letters since this time, such as 1h (ago).",
-    ),
-]
-Until = Annotated[
-    str | None,
-    typer.Option(
-        "--until",
-        metavar="TIME",
-        help="Select records that became dead letters before this time, such as 1h (ago).",
-    ),
-]
-Partition = Annotated[
-    int | None,
-    typer.Option(
-        "--partition", "-p", min=0, metavar="N", help="Select this partition of the dead-letter topic."
-    ),
-]
-Offsets = Annotated[
-    list[int] | None,
-    typer.Option(
-        "--offset", "-o", min=0, metavar="N", help="Select this offset in --partition. May be repeated."
-    ),
-]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would happen, and change nothing.")]
 
 
+@dataclass(frozen=True)
+class _Selection:
+    """Holds the options that select dead letters."""
+
+    group: Annotated[
+        str | None,
+        typer.Option("--group", "-g", metavar="GROUP", help="Select the dead letters of this group."),
+    ] = None
+    origin: Annotated[
+        str | None,
+        typer.Option("--origin", metavar="TOPIC", help="Select dead letters that came from this topic."),
+    ] = None
+    error: Annotated[
+        str | None,
+        typer.Option(
+            "--error", metavar="TEXT", help="Select dead letters with this text in one of their errors."
+        ),
+    ] = None
+    key: Annotated[
+        str | None, typer.Option("--key", metavar="KEY", help="Select dead letters with this key.")
+    ] = None
+    since: Annotated[
+        str | None,
+        typer.Option(
+            "--since",
+            metavar="TIME",
+            help="Select records that became dead letters since this time, such as 1h (ago).",
+        ),
+    ] = None
+    until: Annotated[
+        str | None,
+        typer.Option(
+            "--until",
+            metavar="TIME",
+            help="Select records that became dead letters before this time, such as 1h (ago).",
+        ),
+    ] = None
+    partition: Annotated[
+        int | None,
+        typer.Option(
+            "--partition", "-p", min=0, metavar="N", help="Select this partition of the dead-letter topic."
+        ),
+    ] = None
+    offsets: Annotated[
+        list[int] | None,
+        typer.Option(
+            "--offset", "-o", min=0, metavar="N", help="Select this offset in --partition. May be repeated."
+        ),
+    ] = None
+
+    def parse(self, topic: str) -> tuple[str, DeadLetterFilter]:
+        """Return the topic and the filter. ``topic`` may also be the place of one dead letter."""
+        from holdfast import DeadLetterFilter
+
+        partition, offsets = self.partition, self.offsets
+        if "@" in topic:
+            if partition is not None or offsets:
+                raise typer.BadParameter("a place cannot be combined with --partition or --offset.")
+            topic, partition, offset = record_place(topic, "TOPIC")
+            offsets = [offset]
+        for name in ("group", "origin", "error", "key", "since", "until"):
+            check_given(getattr(self, name), f"--{name}", "all")
+        if offsets and partition is None:
+            raise typer.BadParameter("an offset needs a partition: add --partition.", param_hint="'--offset'")
+        return topic, DeadLetterFilter(
+            group=self.group or "",
+            origin_topic=self.origin or "",
+            error=self.error or "",
+            key=self.key,
+            since=None if self.since is None else parse_moment(self.since, "--since"),
+            until=None if self.until is None else parse_moment(self.until, "--until"),
+            partition=partition,
+            offsets=offsets or (),
+        )
+
+
+_selection_options = add_options(list(signature(_Selection, eval_str=True).parameters.values()))
+
+
 @command(app, "list", timeout=None)
+@_selection_options
 def list_letters(
     session: Session,
     topic: Topic,
-    group: Group = None,
-    origin: Origin = None,
-    error: Error = None,
-    key: Key = None,
-    since: Since = None,
-    until: Until = None,
-    partition: Partition = None,
-    offsets: Offsets = None,
     limit: Limit = None,
     values: Annotated[bool, typer.Option("--values", help="Also show keys and values.")] = False,
+    **given: Any,
 ) -> None:
     """List dead letters with their origin, attempts and last error."""
-    topic, chosen = _select(topic, group, origin, error, key, since, until, partition, offsets)
+    topic, chosen = _Selection(**given).parse(topic)
     from holdfast.cli.actions.dead_letters import print_letters
 
     session.call(lambda bus: print_letters(bus, topic, chosen, limit, values=values))
 
 
 @command(app, "redrive", timeout=None)
+@_selection_options
 def redrive(
     session: Session,
     topic: Topic,
-    group: Group = None,
-    origin: Origin = None,
-    error: Error = None,
-    key: Key = None,
-    since: Since = None,
-    until: Until = None,
-    partition: Partition = None,
-    offsets: Offsets = None,
     limit: Limit = None,
     rate: Annotated[
         int | None,
@@ -127,12 +153,13 @@ def redrive(
     ] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
+    **given: Any,
 ) -> Result:
     """Publish dead letters to their original topics again.
 
     Redriven records are removed from the list of dead letters.
     """
-    topic, chosen = _select(topic, group, origin, error, key, since, until, partition, offsets)
+    topic, chosen = _Selection(**given).parse(topic)
     from holdfast import DeadLetterFilter
 
     if chosen == DeadLetterFilter():  # Users seldom mean to redrive everything.
@@ -152,26 +179,20 @@ def redrive(
 
 
 @command(app, "discard", timeout=None)
+@_selection_options
 def discard(
     session: Session,
     topic: Topic,
-    group: Group = None,
-    origin: Origin = None,
-    error: Error = None,
-    key: Key = None,
-    since: Since = None,
-    until: Until = None,
-    partition: Partition = None,
-    offsets: Offsets = None,
     limit: Limit = None,
     dry_run: DryRun = False,
     yes: Yes = False,
+    **given: Any,
 ) -> Result:
     """Remove dead letters from the list permanently.
 
     Their records stay in the dead-letter topic until retention removes them.
     """
-    topic, chosen = _select(topic, group, origin, error, key, since, until, partition, offsets)
+    topic, chosen = _Selection(**given).parse(topic)
     from holdfast.cli.actions.dead_letters import count_letters, run_discard
 
     if not yes and not dry_run:
@@ -184,41 +205,3 @@ def discard(
         question = f"Discard {counted(count, 'dead letter')} of {topic} permanently?"
         confirm(yes, f"this discards dead letters of {topic} permanently", question, "nothing was discarded")
     return session.call(lambda bus: run_discard(bus, topic, chosen, limit=limit, dry_run=dry_run))
-
-
-def _select(
-    topic: str,
-    group: str | None,
-    origin: str | None,
-    error: str | None,
-    key: str | None,
-    since: str | None,
-    until: str | None,
-    partition: int | None,
-    offsets: list[int] | None,
-) -> tuple[str, DeadLetterFilter]:
-    """Return the topic and the filter that the arguments name. ``topic`` may be one dead letter's place."""
-    if "@" in topic:
-        if partition is not None or offsets:
-            raise typer.BadParameter("a place cannot be combined with --partition or --offset.")
-        topic, partition, offset = record_place(topic, "TOPIC")
-        offsets = [offset]
-    for given, option in (
-        *((group, "--group"), (origin, "--origin"), (error, "--error")),
-        *((key, "--key"), (since, "--since"), (until, "--until")),
-    ):
-        check_given(given, option, "all")
-    if offsets and partition is None:
-        raise typer.BadParameter("an offset needs a partition: add --partition.", param_hint="'--offset'")
-    from holdfast import DeadLetterFilter
-
-    return topic, DeadLetterFilter(
-        group=group or "",
-        origin_topic=origin or "",
-        error=error or "",
-        key=key,
-        since=None if since is None else parse_moment(since, "--since"),
-        until=None if until is None else parse_moment(until, "--until"),
-        partition=partition,
-        offsets=offsets or (),
-    )

@@ -16,6 +16,7 @@ from holdfast.cli.output.results import Note, Result, Text
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import HoldfastError
 from holdfast.text.sizes import counted
+from holdfast.text.time_text import format_time
 
 if TYPE_CHECKING:
     from holdfast.cluster.lost_records import LostRecords
@@ -159,7 +160,6 @@ def _row(topic: TopicRow, message: records_pb2.Record) -> dict[str, object]:
 
 def _delayed_rows(lost: LostRecords, topic: TopicRow) -> Iterator[dict[str, object]]:
     """Yield rows without a partition, so that ``holdfast import`` does not publish them before their time."""
-    from holdfast.text.time_text import format_time
     from holdfast.v1 import records_pb2
 
     for waiting in lost.waiting(topic):

@@ -18,6 +18,7 @@ from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Result
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import FailedPreconditionError
+from holdfast.text.time_text import format_time
 
 
 @command()
@@ -126,7 +127,6 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool) -> Result:
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage.identity import open_existing
     from holdfast.storage.origin import is_copy
-    from holdfast.text.time_text import format_time
 
     with open_existing(data_dir) as (store, cluster_id, node_id):
         if is_copy(data_dir) and not moved:

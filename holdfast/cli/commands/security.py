@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -152,8 +153,6 @@ def show(
 
 
 def _inspect(path: Path) -> list[tuple[Path, Looked]]:
-    from datetime import UTC, datetime
-
     from holdfast.certificates import files
     from holdfast.certificates.checks import look_at
     from holdfast.certificates.directory import CertificateDirectory

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Literal
@@ -11,12 +12,7 @@ import typer
 
 from holdfast.cli.commands.publish import PublishTimeout, Skip
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.options import (
-    End,
-    PartitionBy,
-    Partitions,
-    Topic,
-)
+from holdfast.cli.framework.options import End, PartitionBy, Partitions, Topic
 from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Result, wants_json
@@ -85,9 +81,6 @@ def export_topic(
         start=parse_position(start, "--from"),
         end=parse_position(end, "--to") if end is not None else None,
         partitions=tuple(partitions or ()),
-        follow=False,
-        limit=None,
-        basis="record",
         linearizable=True,
         skip_redriven=skip_redriven,
     )
@@ -146,8 +139,6 @@ def import_topic(
     Records keep their key, value, headers, event time, partition and order. If a record is refused, the
     records before it are published and the records after it are not.
     """
-    from contextlib import ExitStack
-
     from holdfast import Appender, Client
     from holdfast.cli.actions.importing import placed_events
     from holdfast.cli.actions.publishing import Published, PublishOptions, publish_all

@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
 from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.times import parse_seconds
-
-
-class Level(StrEnum):
-    DEBUG = "debug"
-    INFO = "info"
-    WARNING = "warning"
-    ERROR = "error"
 
 
 def run(
@@ -42,9 +34,9 @@ def run(
         typer.Option(metavar="[HOST]:PORT", help="Serve /healthz for liveness and /readyz for readiness."),
     ] = None,
     log_level: Annotated[
-        Level,
+        Literal["debug", "info", "warning", "error"],
         typer.Option(metavar="LEVEL", case_sensitive=False, help="One of debug, info, warning and error."),
-    ] = Level.INFO,
+    ] = "info",
     as_json: Annotated[bool, typer.Option("--json", help="Log one JSON object per line.")] = False,
 ) -> None:
     """Run the handlers of a program until Ctrl-C or SIGTERM.
@@ -70,7 +62,7 @@ def run(
         )
     if workers != 1:
         raise typer.BadParameter("--reload runs one worker, so leave out --workers")
-    options = ["--grace", str(grace), "--log-level", log_level.value, *(["--json"] if as_json else [])]
+    options = ["--grace", str(grace), "--log-level", log_level, *(["--json"] if as_json else [])]
     if health is not None:
         parse_health(health)
         options += ["--health", health]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from inspect import Parameter, Signature, signature
@@ -65,6 +65,17 @@ def command(
     def decorate(function: _Function) -> Command:
         made = Command(function, timeout)
         return made if group is None else group.command(name, cls=cls)(made)
+
+    return decorate
+
+
+def add_options(options: Sequence[Parameter]) -> Callable[[_Function], _Function]:
+    """Return a decorator that adds options after a command's argument. Its ``**given`` receives them."""
+
+    def decorate(function: Any) -> Any:
+        session, argument, *own, _given = signature(function, eval_str=True).parameters.values()
+        function.__signature__ = Signature([session, argument, *options, *own])
+        return function
 
     return decorate
 

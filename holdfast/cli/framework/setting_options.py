@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from holdfast.cli.framework.command import add_options
 from holdfast.cli.framework.times import parsing
 from holdfast.cli.output.printing import note
 from holdfast.settings.setting import Setting
@@ -15,15 +16,8 @@ from holdfast.settings.units import Choice
 
 
 def setting_options(settings: Mapping[str, Setting], *, creates: bool) -> Callable[[Any], Any]:
-    """Return a decorator that adds the options after a command's argument. Its ``**given`` receives them."""
-
-    def decorate(command: Any) -> Any:
-        session, argument, *own, _given = inspect.signature(command, eval_str=True).parameters.values()
-        added = [_parameter(each, creates) for each in settings.values() if creates or not each.fixed]
-        command.__signature__ = inspect.Signature([session, argument, *added, *own])
-        return command
-
-    return decorate
+    """Return a decorator that adds an option for each setting to a command."""
+    return add_options([_parameter(each, creates) for each in settings.values() if creates or not each.fixed])
 
 
 def parse_options(settings: Iterable[Setting], given: Mapping[str, Any]) -> dict[str, Any]:

@@ -97,13 +97,9 @@ def status_dict(view: ClusterHealth) -> dict[str, Any]:
     if view.leader_id is None:
         return found
     rises_at = view.info.level_rises_at
-    return found | {
-        "unfenced": list(view.info.unfenced),
-        "level": view.info.level,
-        "highest_level": view.info.highest_level,
-        "level_blockers": dict(view.info.level_blockers),
-        "level_rises_at_us": 0 if rises_at is None else epoch_us(rises_at),
-    }
+    found |= attributes(view.info, "unfenced level highest_level")
+    found["level_blockers"] = dict(view.info.level_blockers)
+    return found | {"level_rises_at_us": 0 if rises_at is None else epoch_us(rises_at)}
 
 
 def _broker_dict(broker: BrokerHealth) -> dict[str, Any]:
