@@ -375,7 +375,9 @@ def test_help_and_version_need_no_broker_and_little_time(holdfast: Holdfast) -> 
         text=True,
         check=True,
     ).stdout.split()
-    assert not {"grpc", "lmdb", "opentelemetry"} & set(modules), "imported before a command asks for it"
+    assert not {"asyncio", "grpc", "lmdb", "opentelemetry"} & set(modules), (
+        "imported before a command asks for it"
+    )
 
 
 # -- three local brokers -------------------------------------------------------------
