@@ -130,8 +130,7 @@ async def test_the_command_asks_before_a_take_over_and_warns_of_old_backup_jobs(
         with pytest.raises(typer.BadParameter, match="deletes archived records"):
             await asyncio.to_thread(set_archive, str(tmp_path / "archive"), **options)
         assert not site.node[Archive].location().taken_over_by
-        with pytest.raises(typer.Exit):
-            await asyncio.to_thread(set_archive, str(tmp_path / "archive"), yes=True, **options)
+        await asyncio.to_thread(set_archive, str(tmp_path / "archive"), yes=True, **options)
         assert site.node[Archive].location().taken_over_by
     assert "upgrade your backup jobs" in capsys.readouterr().err
 
