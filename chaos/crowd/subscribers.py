@@ -43,7 +43,9 @@ class Subscribers:
             await asyncio.sleep(min(_LOOK_S, until - now()))
             at = now()
             streams = [one.link for one in self._subscriptions if isinstance(one.link, GroupStream)]
-            silences = [(at - min(one._heard, one._said)) / one.core.view.heartbeat_s for one in streams]
+            silences = [
+                (at - min(one._received_at, one._sent_at)) / one.core.view.heartbeat_s for one in streams
+            ]
             report.silence = max(report.silence, *silences)
         report.subscriptions = sum(bool(one.session) for one in self._subscriptions)
         for task in self._reading:

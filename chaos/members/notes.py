@@ -19,7 +19,7 @@ from holdfast.chaos.checker.delivery_events import (
 from holdfast.chaos.checker.history import Event
 from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.consuming.record_states import Partition, Ticket
+from holdfast.client.consuming.record_states import PartitionState, Ticket
 from holdfast.client.model import events
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import RELEASE
@@ -93,8 +93,8 @@ class MemberNotes:
         assert isinstance(member.link, GroupStream)
         self._stream = member.link
         self._core = core = member.link.core
-        self._hear, self._greeting, self._confirmed = core.hear, core.greeting, core._confirmed
-        core.hear, core.greeting = self._hears, self._begin  # type: ignore[method-assign]
+        self._hear, self._greeting, self._confirmed = core.receive, core.greeting, core._confirmed
+        core.receive, core.greeting = self._hears, self._begin  # type: ignore[method-assign]
         core._confirmed = self._answered  # type: ignore[method-assign]
         self._ack_late = core.records.ack_late
         core.records.ack_late = self._acks_late  # type: ignore[method-assign]
@@ -129,13 +129,13 @@ class MemberNotes:
     def fence(self, spot: Spot) -> int:
         """Under which the member has the partition; 0: it has it not."""
         partition = self._core.records.partitions.get(spot[:2])
-        return partition.fence if partition is not None and partition.slot else 0
+        return partition.fence if partition is not None and partition.alias else 0
 
     def silent(self, until: float) -> None:
         """The program stops, and goes on then; what it is sent meanwhile is leased to it for so long."""
         if self.open or self._joining:
             # Either end may have counted from then on.
-            since = self._began if self._joining else min(self._stream._heard, self._stream._said)
+            since = self._began if self._joining else min(self._stream._received_at, self._stream._sent_at)
             self._frozen = Silent(self._client, self._member.group, self.session, since, until)
             self._history.add(self._frozen)
 
@@ -145,7 +145,7 @@ class MemberNotes:
         if self.open:
             self.open = False
             # What it was sent last was still said by somebody who knew it.
-            at = self._clock() if orderly else min(self._clock(), self._stream._heard + _AFTER)
+            at = self._clock() if orderly else min(self._clock(), self._stream._received_at + _AFTER)
             end = SessionOver(self._client, self._member.group, self.session, at, known, orderly)
             self._left = end if orderly else None
             self._history.add(end)
@@ -158,8 +158,8 @@ class MemberNotes:
         The stream may have broken long before, for example while the program was frozen.
         """
         end, self._left = self._left, None
-        if end is not None and end.session == self.session and self._stream._heard < end.at:
-            end.at, end.known, end.orderly = min(end.at, self._stream._heard + _AFTER), known, False
+        if end is not None and end.session == self.session and self._stream._received_at < end.at:
+            end.at, end.known, end.orderly = min(end.at, self._stream._received_at + _AFTER), known, False
             self._history.amend(end)
 
     def _note_unanswered(self) -> None:
@@ -212,7 +212,7 @@ class MemberNotes:
 
     def _answered(self, settled: bus_pb2.Settled) -> None:
         unanswered, numbers = self._core.records.settles.unanswered, (settled.number, *settled.also)
-        places = {each.slot: each.place for number in numbers for each in unanswered.get(number, ())}
+        places = {each.alias: each.partition_id for number in numbers for each in unanswered.get(number, ())}
         refused: dict[Spot, list[str]] = {}
         for refusal in settled.refusals:
             if refusal.slot in places:
@@ -233,16 +233,16 @@ class MemberNotes:
     def _sent(self, numbers: Iterable[int]) -> list[tuple[int, Spot]]:
         """Return the records of these unanswered Settles, each with the number of its Settle."""
         return [
-            (number, (*report.place, offset))
+            (number, (*report.partition_id, offset))
             for number in numbers
             for report in self._core.records.settles.unanswered.get(number, ())
             for offset in report.offsets
         ]
 
-    def _acks_late(self, partition: Partition, ticket: Ticket, offset: int) -> None:
+    def _acks_late(self, partition: PartitionState, ticket: Ticket, offset: int) -> None:
         """What was handled before is said to be, as soon as it comes again."""
         self._ack_late(partition, ticket, offset)
-        self._say((*partition.place, offset), "ack", None, partition.fence)
+        self._say((*partition.id, offset), "ack", None, partition.fence)
 
     def on_event(self, event: events.SubscriptionEvent) -> None:
         """What the membership tells."""
@@ -287,7 +287,7 @@ class MemberNotes:
     def _say_again(self) -> None:
         """What was said over an earlier connection is said over this one, where it is still taken."""
         unsent = self._core.records.settles.unsent()
-        again = {(*each.place, at): each.verdict for each in unsent for at in each.offsets}
+        again = {(*each.partition_id, at): each.verdict for each in unsent for at in each.offsets}
         for spot, told in list(self._told.items()):
             if told.session != self.session:
                 del self._told[spot]

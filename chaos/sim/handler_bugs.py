@@ -10,8 +10,9 @@ from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.consuming import member_core
+from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.hooks import Hooks, Partition
+from holdfast.client.handlers.hooks import Hooks
 from holdfast.client.handlers.job import Call, CallState
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
@@ -40,7 +41,7 @@ def _let_go_early() -> AbstractContextManager[None]:
     """A partition is let go, then its hook is called."""
     stock = Hooks.revoked
 
-    def revoked(self: Hooks, partition: Partition, until: float | None) -> None:
+    def revoked(self: Hooks, partition: PartitionId, until: float | None) -> None:
         if until is not None:
             self.let_go(partition)
         stock(self, partition, until)
@@ -51,7 +52,7 @@ def _let_go_early() -> AbstractContextManager[None]:
 def _open_unhooked() -> AbstractContextManager[None]:
     """Records of a partition are begun while its hook is being called."""
 
-    def opened(self: PartitionOwnership, places: Iterable[Partition]) -> None:
+    def opened(self: PartitionOwnership, places: Iterable[PartitionId]) -> None:
         return
 
     return together(

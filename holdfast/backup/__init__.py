@@ -30,10 +30,10 @@ if TYPE_CHECKING:
 
 __all__ = ["points", "prune", "restore", "verify"]
 
-Place = str | os.PathLike[str]
+Location = str | os.PathLike[str]
 
 
-def points(place: Place) -> list[Point]:
+def points(place: Location) -> list[Point]:
     """List the restorable points of a backup, oldest first.
 
     Raises:
@@ -45,7 +45,7 @@ def points(place: Place) -> list[Point]:
     return Catalog.existing(open_target(place)).points
 
 
-def verify(place: Place) -> Checked:
+def verify(place: Location) -> Checked:
     """Read the whole backup. The result's ``problems`` lists what is damaged or missing.
 
     Raises:
@@ -57,7 +57,7 @@ def verify(place: Place) -> Checked:
     return checking.verify(open_target(place))
 
 
-def prune(place: Place, *, keep: Duration, dry_run: bool = False) -> Pruned:
+def prune(place: Location, *, keep: Duration, dry_run: bool = False) -> Pruned:
     """Remove old backup points, and the files that only they need.
 
     Args:
@@ -80,7 +80,7 @@ def prune(place: Place, *, keep: Duration, dry_run: bool = False) -> Pruned:
 
 
 def restore(
-    place: Place,
+    place: Location,
     data_dir: str | os.PathLike[str],
     *,
     index: int | None = None,
@@ -88,7 +88,7 @@ def restore(
     node_id: str = "n1",
     cluster_id: str | None = None,
     keep_tokens: bool = True,
-    archive: Place | None = None,
+    archive: Location | None = None,
     skip_damaged: bool = False,
 ) -> Restored:
     """Fill a new data directory for one broker, the first of a new cluster.

@@ -266,7 +266,7 @@ class _Restoring:
                 raise StorageError(f"the tables of backup point {self._base.index} are not complete")
             for entry in read_log(self._target, self._segments, 1, self._base.index):
                 if importer.add_entry(entry.log_index, entry.value):
-                    self._tell(entry)
+                    self._report_progress(entry)
             missing = importer.missing_entry()
             if missing is not None:
                 raise StorageError(
@@ -315,7 +315,7 @@ class _Restoring:
             if size >= _COMMIT_BYTES:
                 size = 0
                 store.commit()
-                self._tell(entry)
+                self._report_progress(entry)
         if last != self._index:
             raise StorageError(f"the backup at {self._target} ends at log index {last}")
         w = store.writer()
@@ -326,7 +326,7 @@ class _Restoring:
             store.commit()
         store.commit()
 
-    def _tell(self, entry: Entry) -> None:
+    def _report_progress(self, entry: Entry) -> None:
         if self._report is not None:
             self._report(entry.log_index)
 

@@ -24,7 +24,7 @@ from holdfast.client.model.types import BatchAck
 from holdfast.client.publishing.batches import TURNS
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
+from holdfast.client.transport.failures import from_rpc, is_from_broker, is_uncertain
 from holdfast.client.transport.tasks import settle
 from holdfast.common.priorities import parse_priority
 from holdfast.errors import (
@@ -206,9 +206,9 @@ class Appender:
             await self._store(records[middle:], acks)
             return
         if response.positions:
-            self.repeated += sum(place.duplicate for place in response.positions)
-            new = [place for place in response.positions if not place.duplicate]
-            acks += [BatchAck(self._topic, place.partition, place.offset, 1) for place in new]
+            self.repeated += sum(position.duplicate for position in response.positions)
+            new = [position for position in response.positions if not position.duplicate]
+            acks += [BatchAck(self._topic, position.partition, position.offset, 1) for position in new]
             return
         acks += [BatchAck(self._topic, ack.partition, ack.base_offset, ack.count) for ack in response.acks]
 
@@ -310,7 +310,7 @@ class Appender:
                 return await self._try(request, until - began)
             except grpc.aio.AioRpcError as failure:
                 error = from_rpc(failure, "the leader" if self._leader is None else self._leader.address)
-                uncertain = uncertain or is_uncertain(error) or not said_by_broker(failure)
+                uncertain = uncertain or is_uncertain(error) or not is_from_broker(failure)
             except grpc.aio.UsageError as failure:
                 raise ClosedError("the connection has been closed") from failure
             except HoldfastError as failure:

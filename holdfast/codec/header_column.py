@@ -50,10 +50,10 @@ class HeaderColumn:
 
     def decode(self) -> list[Headers]:
         """List the headers of each record; records with the same ones share them."""
-        places = dict(zip(self.bodies, range(len(self.bodies)), strict=True))
-        found = self._decode_distinct(places)
+        index_of = dict(zip(self.bodies, range(len(self.bodies)), strict=True))
+        found = self._decode_distinct(index_of)
         if len(found) < len(self.bodies):
-            found = list(map(dict(zip(places, found, strict=True)).__getitem__, self.bodies))
+            found = list(map(dict(zip(index_of, found, strict=True)).__getitem__, self.bodies))
         if len(found) == self._count:
             return found
         column: list[Headers] = [()] * self._count
@@ -61,14 +61,14 @@ class HeaderColumn:
             column[index] = headers
         return column
 
-    def _decode_distinct(self, places: dict[bytes, int]) -> list[Headers]:
+    def _decode_distinct(self, index_of: dict[bytes, int]) -> list[Headers]:
         # Slices are used, because a loop over a repeated field ends with a costly exception.
         entries = self._records.headers
-        if len(places) >= _MANY and len(entries[0].headers) == 1 and b"" not in places:
-            joined = records_pb2.RecordHeaders.FromString(b"".join(places)).headers
-            if len(joined) == len(places):  # Each entry has exactly one header.
+        if len(index_of) >= _MANY and len(entries[0].headers) == 1 and b"" not in index_of:
+            joined = records_pb2.RecordHeaders.FromString(b"".join(index_of)).headers
+            if len(joined) == len(index_of):  # Each entry has exactly one header.
                 return list(zip(map(_pair, joined[:])))
-        distinct = entries[:] if len(places) == len(entries) else [entries[at] for at in places.values()]
+        distinct = entries[:] if len(index_of) == len(entries) else [entries[at] for at in index_of.values()]
         return [tuple(map(_pair, entry.headers[:])) for entry in distinct]
 
     def cut(self, first: int, end: int) -> bytes:

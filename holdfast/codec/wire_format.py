@@ -54,12 +54,12 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     byte = data[at + 1]
     if 0 < byte < 0x80:  # Most sizes take two bytes, and the loop is slow.
         return value | byte << 7, at + 2
-    for place in range(1, _LONGEST_VARINT):
-        byte = data[at + place]
-        value |= (byte & 0x7F) << 7 * place
+    for position in range(1, _LONGEST_VARINT):
+        byte = data[at + position]
+        value |= (byte & 0x7F) << 7 * position
         if byte < 0x80:
             if byte and value < 1 << 64:
-                return value, at + place + 1
+                return value, at + position + 1
             break
     raise ValueError("not the shortest varint of an integer of 64 bits")
 
@@ -204,7 +204,7 @@ def find_values(data: bytes, count: int) -> ValueColumn | None:
         # Values of equal size have identical prefixes (tag and length) at equal distances, so one strided
         # slice checks one byte of every prefix.
         if end <= len(data) and all(
-            data[place:end:stride] == data[place : place + 1] * count for place in range(first)
+            data[position:end:stride] == data[position : position + 1] * count for position in range(first)
         ):
             return _Even(data, first, size, count)
         if len(data) < count * _HOP_BYTES:

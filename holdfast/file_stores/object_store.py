@@ -61,7 +61,7 @@ class ObjectStore(Target):
         except (BaseError, ValueError) as error:
             raise ConfigurationError(f"{self} names no object store: {_brief(error)}") from None
         # Google's versions prove nothing, because every object has one, even in a bucket without versioning.
-        self._tells_versions = not isinstance(self._store, GCSStore)
+        self._versions_are_reliable = not isinstance(self._store, GCSStore)
 
     def __str__(self) -> str:
         return self._shown
@@ -136,7 +136,7 @@ class ObjectStore(Target):
 
     def _note_version(self, version: str | None) -> None:
         # S3 gives the version "null" to objects that are written while versioning is off.
-        if self._tells_versions and version not in (None, "", "null"):
+        if self._versions_are_reliable and version not in (None, "", "null"):
             self.keeps_versions = True
 
     @contextmanager

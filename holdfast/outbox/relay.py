@@ -237,8 +237,8 @@ class Relay:
             self._locked = await self._do(self._outbox.lock, self._connection)
             if self._is_standby == self._locked:
                 self._is_standby = not self._locked
-                news = "this relay takes over" if self._locked else "another relay publishes; standing by"
-                logger.info("outbox %s: %s", self._outbox.table, news)
+                change = "this relay takes over" if self._locked else "another relay publishes; standing by"
+                logger.info("outbox %s: %s", self._outbox.table, change)
             if not self._locked:
                 return False
         now = self._clock.time()

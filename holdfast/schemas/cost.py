@@ -41,7 +41,7 @@ _LONG_NUMBER = re.compile(rb"[:,\[]\s*+-?(?:[\d.]{25}|[\d.]++[eE])")
 _SEARCH = 8
 
 #: A path into a JSON value. None stands for any item or field.
-_Place = tuple[str | int | None, ...]
+_Path = tuple[str | int | None, ...]
 
 
 class Cost:
@@ -56,12 +56,12 @@ class Cost:
         self._document = document
         self._subschemas = 0
         self._patterns: dict[str, PatternCost] = {}
-        self._slow_places = Counter[_Place]()
-        self._steps = Counter[_Place]()
-        self._text_passes = Counter[_Place]()
-        self._multiples = Counter[_Place]()
-        self._rules = Counter[_Place]()
-        self._required = Counter[_Place]()
+        self._slow_paths = Counter[_Path]()
+        self._steps = Counter[_Path]()
+        self._text_passes = Counter[_Path]()
+        self._multiples = Counter[_Path]()
+        self._rules = Counter[_Path]()
+        self._required = Counter[_Path]()
         for count, schema in enumerate(subschemas(document), 1):
             self._check_scope(schema)
             if count > MAX_SUBSCHEMAS:
@@ -82,7 +82,7 @@ class Cost:
         self._per_value = _CALL + self._steps.total()
         self._per_element = _PARSE + _most_repeated(self._steps)
         self._passes = 1 + max(self._text_passes.values(), default=0)
-        self._per_character = max(self._slow_places.values(), default=0)
+        self._per_character = max(self._slow_paths.values(), default=0)
 
     def steps(self, data: bytes, values: int = 1) -> int:
         """Return the steps for so many values, whose JSON texts are joined in ``data``."""
@@ -104,8 +104,8 @@ class Cost:
     def _errors(self) -> tuple[int, int, int, int]:
         """Return the possible errors of a value, an element and an object, and the copies that they hold."""
         errors, by_depth = self._rules + self._required, Counter[int]()
-        for place, count in errors.items():
-            by_depth[len(place)] = max(by_depth[len(place)], count)
+        for path, count in errors.items():
+            by_depth[len(path)] = max(by_depth[len(path)], count)
         return errors.total(), _most_repeated(self._rules), _most_repeated(self._required), by_depth.total()
 
     def recounted_steps(self, value: bytes) -> int:
@@ -116,9 +116,9 @@ class Cost:
     def pattern_steps(self, value: Any, limit: int) -> int:
         """Return the steps of slow patterns for a decoded value, but stop counting above a limit."""
         steps = 0
-        for place, per_character in self._slow_places.items():
+        for path, per_character in self._slow_paths.items():
             found = [value]
-            for name in place:
+            for name in path:
                 steps += _SEARCH * sum(len(each) for each in found if isinstance(each, list | dict))
                 if steps > limit:
                     return steps
@@ -145,10 +145,10 @@ class Cost:
         if "$id" in schema and schema is not self._document:
             raise refused("has an $id below its root; remove it, and use references like '#/$defs/Name'")
 
-    def _visit(self, schema: Any, place: _Place, parents: tuple[int, ...], times: int) -> None:
+    def _visit(self, schema: Any, path: _Path, parents: tuple[int, ...], times: int) -> None:
         self._subschemas += times
-        self._steps[place] += times
-        self._rules[place] += times
+        self._steps[path] += times
+        self._rules[path] += times
         if self._subschemas > MAX_SUBSCHEMAS:
             raise refused(f"is too costly: its references expand to more than {MAX_SUBSCHEMAS} subschemas")
         if not isinstance(schema, dict):
@@ -158,56 +158,56 @@ class Cost:
         if len(parents) >= MAX_DEPTH:
             raise refused(f"is nested more than {MAX_DEPTH} levels deep")
         self._check_scope(schema)
-        self._count_keywords(schema, place, times)
+        self._count_keywords(schema, path, times)
         parents = (*parents, id(schema))
         if "unevaluatedProperties" in schema or "unevaluatedItems" in schema:
             times *= 3  # The validator applies the other subschemas again, to learn what they cover.
         if "$ref" in schema:
-            self._visit(resolve(self._document, schema["$ref"]), place, parents, times)
+            self._visit(resolve(self._document, schema["$ref"]), path, parents, times)
         for keyword, name, child in children(schema):
             if keyword == "patternProperties":
-                self._count_pattern(str(name), place, times)
-                self._text_passes[place] += times
+                self._count_pattern(str(name), path, times)
+                self._text_passes[path] += times
             if keyword in IN_PLACE:
                 self._has_unions |= keyword in ("anyOf", "oneOf")
-                self._visit(child, place, parents, times)
+                self._visit(child, path, parents, times)
             elif keyword not in DEFINITIONS:
-                self._visit(child, (*place, None if keyword in REPEATED else name), parents, times)
+                self._visit(child, (*path, None if keyword in REPEATED else name), parents, times)
 
-    def _count_pattern(self, pattern: str, place: _Place, times: int) -> None:
+    def _count_pattern(self, pattern: str, path: _Path, times: int) -> None:
         if pattern not in self._patterns:
             self._patterns[pattern] = pattern_cost(pattern)
         if steps := self._patterns[pattern].per_character:
-            self._slow_places[place] += times * steps
+            self._slow_paths[path] += times * steps
 
-    def _count_keywords(self, schema: dict[str, Any], place: _Place, times: int) -> None:
+    def _count_keywords(self, schema: dict[str, Any], path: _Path, times: int) -> None:
         if not _READS_TEXT.isdisjoint(schema):
-            self._text_passes[place] += times
+            self._text_passes[path] += times
         if "pattern" in schema:
-            self._count_pattern(str(schema["pattern"]), place, times)
+            self._count_pattern(str(schema["pattern"]), path, times)
         if "format" in schema:
-            self._steps[place] += times * _FORMAT
+            self._steps[path] += times * _FORMAT
         if isinstance(schema.get("enum"), list):
-            self._steps[place] += times * len(schema["enum"]) // 4
+            self._steps[path] += times * len(schema["enum"]) // 4
         if "multipleOf" in schema:
-            self._steps[place] += times * _FRACTION
-            self._multiples[place] += times
+            self._steps[path] += times * _FRACTION
+            self._multiples[path] += times
         if isinstance(schema.get("required"), list):
-            self._required[place] += times * len(schema["required"])
+            self._required[path] += times * len(schema["required"])
         for keyword in ("dependentRequired", "dependencies"):
             if isinstance(schema.get(keyword), dict):
                 names = sum(1 + len(each) for each in schema[keyword].values() if isinstance(each, list))
-                self._steps[place] += times * names
-                self._required[place] += times * names
+                self._steps[path] += times * names
+                self._required[path] += times * names
         if "properties" in schema or "required" in schema:
-            self._steps[*place, None] += times
+            self._steps[*path, None] += times
         if schema.get("uniqueItems"):
-            self._steps[*place, None] += times * _UNIQUE
+            self._steps[*path, None] += times * _UNIQUE
 
 
-def _most_repeated(counts: Counter[_Place]) -> int:
+def _most_repeated(counts: Counter[_Path]) -> int:
     """Return the highest count of a place that a value can have any number of times."""
-    return max((count for place, count in counts.items() if None in place), default=0)
+    return max((count for path, count in counts.items() if None in path), default=0)
 
 
 def _parts(value: Any, name: str | int | None) -> list[Any]:

@@ -67,7 +67,7 @@ class LocalLink(Link):
             if session is None:
                 self._connect()
                 return True
-            return self._speak(session) | self._listen(session)
+            return self._send_requests(session) | self._receive_responses(session)
         except HoldfastError as error:
             self._broken(error)
             return True
@@ -121,7 +121,7 @@ class LocalLink(Link):
         hello = check_start(start, max_credits=self._broker.settings.max_credits)
         self._stream_here = self._broker.live.join(hello, self._notify)
 
-    def _speak(self, session: Session) -> bool:
+    def _send_requests(self, session: Session) -> bool:
         if not self.core.is_assigned or session.ended is not None:
             return False  # The member has no partitions yet, or its session has ended.
         live, some = self._broker.live, False
@@ -141,14 +141,14 @@ class LocalLink(Link):
         self.carry_out()
         return some
 
-    def _listen(self, session: Session) -> bool:
+    def _receive_responses(self, session: Session) -> bool:
         if not self._notified and session.holder.linger_until is None:
             return False
         live, some = self._broker.live, False
         self._notified = False
         while (message := live.next_message(session)) is not None:
             some = True
-            self.hear(message)
+            self.receive(message)
         if session.ended is not None:
             raise session.ended
         if (session.willing and session.holder.takes) or live.owes(session):
@@ -159,14 +159,14 @@ class LocalLink(Link):
                 self._notified = True  # The group may have more records.
                 if batch.records:
                     raw = fetched_response(batch, bus_pb2.Delivery(), lambda key: live.slot_of(session, key))
-                    self.hear(bus_pb2.SubscribeResponse.FromString(raw))
+                    self.receive(bus_pb2.SubscribeResponse.FromString(raw))
         return some
 
     def _broken(self, error: HoldfastError) -> None:
         self._hang_up()
         self.core.disconnected()
         if error.retriable:
-            self.tell(Disconnected(error))
+            self.emit(Disconnected(error))
         elif not self.may_recover:
             self._recovery = None
             self.end(error)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from holdfast.client.handlers.breaker import MAX_REST, Breaker, Circuit, State
+from holdfast.client.handlers.breaker import MAX_REST, Breaker, Circuit, CircuitState
 from holdfast.errors import InvalidArgumentError
 
 
@@ -22,7 +22,7 @@ def test_so_many_failures_in_time_open_it() -> None:
     assert not circuit.failed(9.0)
     assert not circuit.failed(10.5), "the first lies too far back"
     assert circuit.failed(19.0), "9, 10.5 and 19 lie within ten seconds"
-    assert circuit.state is State.OPEN
+    assert circuit.state is CircuitState.OPEN
 
 
 def test_a_success_between_them_counts_anew() -> None:
@@ -36,12 +36,12 @@ def test_a_success_between_them_counts_anew() -> None:
 def test_it_rests_then_lets_one_try() -> None:
     circuit = opened(100.0, rest=15.0)
     assert not circuit.tick(114.9)
-    assert circuit.state is State.OPEN
+    assert circuit.state is CircuitState.OPEN
     assert circuit.tick(115.0)
-    assert circuit.state is State.HALF_OPEN
+    assert circuit.state is CircuitState.HALF_OPEN
     assert not circuit.tick(116.0), "told once"
     assert circuit.succeeded()
-    assert circuit.state is State.CLOSED
+    assert circuit.state is CircuitState.CLOSED
 
 
 def test_while_it_is_open_nothing_counts() -> None:

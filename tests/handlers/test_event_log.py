@@ -34,7 +34,7 @@ def paused(reason: str, partition: int = 0, *, stands: bool = True) -> Paused:
 def test_a_partition_that_stands_still_says_why(
     reason: str, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    EventLog("billing", Time()).hear(paused(reason))
+    EventLog("billing", Time()).on_event(paused(reason))
     (line,) = caplog.messages
     assert line.startswith("group billing: orders[0] is paused: ")
     assert said in line
@@ -44,29 +44,29 @@ def test_once_a_minute_and_partition(caplog: pytest.LogCaptureFixture) -> None:
     time = Time()
     event_log = EventLog("billing", time)
     for _ in range(100):
-        event_log.hear(paused("max_unacked"))
-        event_log.hear(paused("", stands=False))
-        event_log.hear(paused("max_unacked", 1))
+        event_log.on_event(paused("max_unacked"))
+        event_log.on_event(paused("", stands=False))
+        event_log.on_event(paused("max_unacked", 1))
         time.now += 0.5
     assert len(caplog.messages) == 2
     time.now += 60
-    event_log.hear(paused("max_unacked"))
+    event_log.on_event(paused("max_unacked"))
     assert len(caplog.messages) == 3
 
 
 def test_what_the_program_does_itself_is_no_news(caplog: pytest.LogCaptureFixture) -> None:
-    EventLog("billing", Time()).hear(paused("by_client"))
+    EventLog("billing", Time()).on_event(paused("by_client"))
     assert not caplog.messages
 
 
 def test_an_outage_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     event_log = EventLog("billing", Time())
-    event_log.hear(Assigned(1, {}))
+    event_log.on_event(Assigned(1, {}))
     for _ in range(5):
-        event_log.hear(Disconnected(NoLeaderError("nobody leads")))
-    event_log.hear(Assigned(1, {}))
-    event_log.hear(Assigned(1, {}))
+        event_log.on_event(Disconnected(NoLeaderError("nobody leads")))
+    event_log.on_event(Assigned(1, {}))
+    event_log.on_event(Assigned(1, {}))
     first, second = caplog.messages
     assert "nobody leads" in first
     assert second == "group billing: connected again"
@@ -78,7 +78,7 @@ def test_what_the_semantics_mean_is_said_once(caplog: pytest.LogCaptureFixture) 
     caplog.set_level(logging.INFO)
     event_log = EventLog("billing", Time())
     for _ in range(2):
-        event_log.hear(Welcomed("m", "what a consumer loses is lost"))
+        event_log.on_event(Welcomed("m", "what a consumer loses is lost"))
     assert caplog.messages == ["group billing: what a consumer loses is lost"]
 
 
@@ -87,7 +87,7 @@ def test_a_connection_that_comes_and_goes_does_not_fill_the_log(caplog: pytest.L
     time = Time()
     event_log = EventLog("billing", time)
     for _ in range(100):
-        event_log.hear(Disconnected(NoLeaderError("nobody leads")))
-        event_log.hear(Assigned(1, {}))
+        event_log.on_event(Disconnected(NoLeaderError("nobody leads")))
+        event_log.on_event(Assigned(1, {}))
         time.now += 0.5
     assert len(caplog.messages) == 20

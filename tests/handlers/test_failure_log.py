@@ -208,7 +208,7 @@ async def test_a_thread_that_hangs(start: Run, caplog: pytest.LogCaptureFixture)
         await eventually(lambda: len(said(caplog)) >= 2, interval=0.001)
     assert said(caplog) == [
         "WARNING the call for orders[0]@5 is given up: a thread cannot be stopped; what it had is handed "
-        "back, and its place stays taken (1 of 1); nothing more is begun until one ends",
+        "back, and its slot stays taken (1 of 1); nothing more is begun until one ends",
         "WARNING the call for orders[0]@5, which was abandoned, has ended: its slot is free again",
     ]
 
@@ -231,7 +231,7 @@ async def test_a_coroutine_that_ignores_its_cancellation(
     await connection.until(1)
     assert said(caplog) == [
         "WARNING the call for orders[0]@5 is given up: it does not end though it was cancelled; what it had "
-        "is handed back, and its place stays taken (1 of 2)"
+        "is handed back, and its slot stays taken (1 of 2)"
     ]
     gate.set()
 
@@ -331,7 +331,7 @@ async def test_a_record_that_was_taken_away(start: Run, caplog: pytest.LogCaptur
     connection = FakeConnection([record(5)])
     runner = await start(decorate(handle), connection)
     await begun.wait()
-    runner.hear(Lost("orders", 0, 5))
+    runner.on_event(Lost("orders", 0, 5))
     gate.set()
     await eventually(lambda: said(caplog), interval=0)
     assert said(caplog) == [
@@ -349,7 +349,7 @@ async def test_a_record_that_is_taken_away_just_before_its_call_is_not_begun(sta
     runner = await start(decorate(handle), connection)
     await eventually(lambda: runner.busy, interval=0)
     connection.obstacle = lambda record: Obstacle.LOST if record.offset == 5 else None
-    runner.hear(Lost("orders", 0, 5))
+    runner.on_event(Lost("orders", 0, 5))
     await connection.until(1)
     assert begun == [6]
 
@@ -358,7 +358,7 @@ async def test_a_batch_of_which_one_was_taken_away(start: Run, caplog: pytest.Lo
     caplog.set_level(logging.INFO)
 
     async def handle(orders: list[dict[str, int]], records: list[Record]) -> None:
-        runner.hear(Lost("orders", 0, 0))
+        runner.on_event(Lost("orders", 0, 0))
         raise UnavailableError("away")
 
     connection = FakeConnection([record(0), record(1, value=b"?"), record(2), record(3)])

@@ -13,7 +13,7 @@ from typing import Any, Literal
 import pytest
 
 from holdfast.client.handlers import hooks as hooks_module
-from holdfast.client.handlers.calls import Calls
+from holdfast.client.handlers.calls import SideCalls
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.job import Assign, Leave, Revoke
 from holdfast.client.handlers.runner import Runner
@@ -197,10 +197,10 @@ async def test_hooks_are_called_around_the_records(kind: str, start: Run) -> Non
     hook: Any = {"async": came_async, "thread": came, "partial": partial(came_async)}[kind]
     connection = FakeConnection()
     runner, task = await start(decorate(handle, on_assigned=hook, on_revoked=went), connection)
-    runner.hear(Assigned(0, {}, {P0: 1, P1: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1, P1: 1}))
     connection.deliver(record(0), record(1))
     await connection.until(2)
-    runner.hear(Revoking((P1,), 30.0))
+    runner.on_event(Revoking((P1,), 30.0))
     async with asyncio.timeout(20):
         await eventually(lambda: connection.gone, interval=0.001)
     assert connection.gone == [P1]
@@ -227,7 +227,7 @@ async def test_an_on_assigned_that_fails_is_called_again_and_its_records_wait(
 
     connection = FakeConnection([record(0)])
     runner, _ = await start(decorate(handle, on_assigned=came), connection)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await connection.until(1)
     assert calls == [0, 1, 2]
     text = [r.getMessage().partition("handle: ")[2] for r in caplog.records]
@@ -253,7 +253,7 @@ async def test_an_on_assigned_that_takes_too_long_is_cancelled_and_called_again(
 
     connection = FakeConnection([record(0)])
     runner, _ = await start(decorate(handle, on_assigned=came, timeout=5), connection, timers=clock)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
     clock.move(4.9)
     await turns()
@@ -275,7 +275,7 @@ async def test_a_slow_on_assigned_is_said_to_be_slow(start: Run, caplog: pytest.
     async def handle(record: Record) -> None: ...
 
     runner, _ = await start(decorate(handle, on_assigned=came), FakeConnection(), timers=clock)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
     clock.move(30.0)
     assert "on_assigned has been running for 30 s; records of orders[0] wait for it" in caplog.text
@@ -297,9 +297,9 @@ async def test_a_partition_goes_whatever_its_hook_does(
 
     connection = FakeConnection()
     runner, _ = await start(decorate(handle, on_revoked=went), connection, timers=clock)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
-    runner.hear(Revoking((P0,), 30.0))
+    runner.on_event(Revoking((P0,), 30.0))
     await turns()
     if how == "hangs":
         assert connection.gone == []
@@ -328,9 +328,9 @@ async def test_a_partition_that_goes_while_its_on_assigned_runs(start: Run) -> N
 
     connection = FakeConnection([record(0), record(7, partition=1)])
     runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
-    runner.hear(Assigned(0, {}, {P0: 1, P1: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1, P1: 1}))
     await turns()
-    runner.hear(Revoking((P0,), 30.0))
+    runner.on_event(Revoking((P0,), 30.0))
     await turns()
     assert (said, connection.gone) == ([("came", [P0, P1])], [])
     gate.set()
@@ -356,9 +356,9 @@ async def test_a_partition_that_goes_while_its_on_assigned_fails_is_not_tried_ag
 
     connection = FakeConnection()
     runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection, timers=clock)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
-    runner.hear(Revoking((P0,), 30.0))
+    runner.on_event(Revoking((P0,), 30.0))
     clock.move(1.0)
     await turns()
     assert (calls, connection.gone) == ([[P0]], [P0])
@@ -380,16 +380,16 @@ async def test_a_partition_that_goes_before_its_on_assigned_ends_is_put_away_aft
 
     connection = FakeConnection()
     runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection, timers=clock)
-    runner.hear(Assigned(0, {}, {P0: 1, P1: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1, P1: 1}))
     await turns()
-    runner.hear(Revoking((P0,), 5.0))
+    runner.on_event(Revoking((P0,), 5.0))
     await turns()
     for now in (4.9, 5.2):
         assert connection.gone == []
         clock.move(now)
         await turns()
     assert connection.gone == [P0]
-    runner.hear(Assigned(0, {}, {P0: 3, P1: 1}))  # it is back
+    runner.on_event(Assigned(0, {}, {P0: 3, P1: 1}))  # it is back
     await turns()
     assert said == [("came", [P0, P1])]
     gate.set()
@@ -416,12 +416,12 @@ async def test_what_comes_while_the_group_is_left_is_not_told(start: Run) -> Non
             await super().close()
 
     runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), SlowConnection())
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
     runner.stop()
     await turns()
     assert said == [("came", [P0]), ("went", [P0])]
-    runner.hear(Assigned(0, {}, {P0: 1, P1: 2}))  # its last owner leaves, too
+    runner.on_event(Assigned(0, {}, {P0: 1, P1: 2}))  # its last owner leaves, too
     await turns()
     gate.set()
     async with asyncio.timeout(20):
@@ -439,7 +439,7 @@ async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: R
 
     connection = FakeConnection()
     runner, task = await start(decorate(handle, on_revoked=went), connection)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
     runner.stop()
     await turns()
@@ -452,7 +452,7 @@ async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: R
     gate.clear()
     connection = FakeConnection()
     runner, task = await start(decorate(handle, on_revoked=went), connection)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
     runner.stop()
     await turns()
@@ -489,7 +489,7 @@ async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(handler
     (member,) = combine(team[:handlers])
     connection = FakeConnection([record(0)])
     runner, task = await start(member, connection)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     async with asyncio.timeout(20):
         await eventually(begun.is_set, interval=0.001)
     runner.stop()
@@ -522,7 +522,7 @@ async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
     async def handle(record: Record) -> None: ...
 
     runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), FakeConnection())
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     async with asyncio.timeout(20):
         await eventually(begun.is_set, interval=0.001)
     runner.stop()
@@ -548,7 +548,7 @@ async def test_what_a_hook_raises_as_all_ends_is_nobodys() -> None:
     async def came(partitions: list[tuple[str, int]]) -> None:
         raise ValueError("no state")
 
-    waits = asyncio.ensure_future(Calls("test", loop).call(came, [P0], None))
+    waits = asyncio.ensure_future(SideCalls("test", loop).call(came, [P0], None))
     await asyncio.sleep(0)  # it is begun
     await asyncio.sleep(0)  # the hook has raised, and whoever waits for it has not heard yet
     waits.cancel()
@@ -570,7 +570,7 @@ async def test_an_on_assigned_does_not_hold_up_the_end(start: Run) -> None:
 
     connection = FakeConnection([record(0)])
     runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
-    runner.hear(Assigned(0, {}, {P0: 1}))
+    runner.on_event(Assigned(0, {}, {P0: 1}))
     await turns()
     runner.stop()
     async with asyncio.timeout(20):

@@ -312,7 +312,7 @@ async def test_a_run_from_before_a_seek_does_not_count_at_a_new_leader(
     await bus.advance(4.5)
     with monkeypatch.context() as patch:
         if not has_heard:
-            patch.setattr(MemberCore, "hear", lambda *_: None)
+            patch.setattr(MemberCore, "receive", lambda *_: None)
         await client.seek_group("g", "t", "earliest")
         await bus.advance(0.1 if has_heard else 1)
     bus.restart_broker()

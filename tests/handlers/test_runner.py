@@ -458,7 +458,7 @@ async def test_a_task_that_ignores_it_is_given_up(
     connection = FakeConnection([record(1)])
     runner = await start(decorate(handle, timeout=0.05, concurrency=2), connection)
     assert await connection.until(1) == [(1, "retry", "timeout: not done within 0.05 s")]
-    assert "its place stays taken (1 of 2)" in caplog.text
+    assert "its slot stays taken (1 of 2)" in caplog.text
     connection.deliver(record(2))
     assert (await connection.until(2))[1:] == [(2, "ack", "")]
     gate.set()
@@ -883,9 +883,9 @@ async def test_lost_and_revoked_records(start: Run) -> None:
     connection = FakeConnection([record(1), record(2), record(3), record(4, partition=1)])
     runner = await start(decorate(handle, prefetch=10), connection)
     await eventually(lambda: in_tasks(runner), interval=0)
-    runner.hear(Lost("orders", 0, 1))
-    runner.hear(Lost("orders", 0, 2))
-    runner.hear(Revoking((("orders", 0),), 0.0))
+    runner.on_event(Lost("orders", 0, 1))
+    runner.on_event(Lost("orders", 0, 2))
+    runner.on_event(Revoking((("orders", 0),), 0.0))
     assert connection.outcomes == {3: "release"}
     gate.set()
     await connection.until(2)

@@ -143,7 +143,7 @@ async def test_a_suspect_that_is_taken_back_frees_the_process(worker):
     other.deliver(suspect(100))
     await worker.advance(1)
     quick.deliver(record(0))
-    list(worker.runners)[2].hear(Lost("orders", 0, 100))
+    list(worker.runners)[2].on_event(Lost("orders", 0, 100))
     await worker.advance()
     assert (list(worker.began), other.extended) == ([1, 0], [])
 
@@ -160,7 +160,7 @@ async def test_a_suspect_that_hangs_frees_the_process_when_its_lease_is_over(wor
     if how == "max_lease":
         other.is_overdue = lambda record: True
     else:
-        list(worker.runners)[1].hear(Lost("orders", 0, 100))
+        list(worker.runners)[1].on_event(Lost("orders", 0, 100))
     await worker.advance(PATIENCE)
     assert list(worker.began) == [100, 0]
 

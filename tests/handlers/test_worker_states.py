@@ -42,7 +42,7 @@ class Worker(HandlerHost):
         task = asyncio.create_task(self.run(grace=0, signals=False))
         await turns()
         for runner in self._runners if joins else ():
-            runner.hear(Welcomed("member", ""))
+            runner.on_event(Welcomed("member", ""))
         try:
             yield self
         finally:
@@ -78,7 +78,7 @@ async def test_a_worker_starts_waits_for_its_group_works_and_stops(monkeypatch):
     async with worker.running(joins=False):
         assert str(worker.status).endswith("idle: it is not in its group idle")
         assert worker.status.state is WAITING
-        worker.last.hear(Welcomed("member", ""))
+        worker.last.on_event(Welcomed("member", ""))
         assert worker.status.state is WORKING
         worker.stop(30)
         assert worker.status.state is STOPPING
@@ -160,7 +160,7 @@ async def test_a_worker_waits_for_an_on_assigned_that_fails_or_takes_long(fails)
         await repaired.wait()
 
     async with Worker(idle, on_assigned=load).running() as worker:
-        worker.last.hear(Assigned(0, {}, {("orders", 0): 1}))
+        worker.last.on_event(Assigned(0, {}, {("orders", 0): 1}))
         assert await worker.state_after(0) is (WAITING if fails else WORKING)
         assert await worker.state_after(0 if fails else hooks._LONG) is WAITING
         repaired.set()
@@ -170,7 +170,7 @@ async def test_a_worker_waits_for_an_on_assigned_that_fails_or_takes_long(fails)
 async def test_hooks_that_hang_in_all_their_threads_make_the_worker_stuck(over):
     async with Worker(idle, on_assigned=lambda _: over.wait(), timeout=1).running() as worker:
         for count in range(1, calls._THREADS + 1):
-            worker.last.hear(Assigned(0, {}, {("orders", number): 1 for number in range(count)}))
+            worker.last.on_event(Assigned(0, {}, {("orders", number): 1 for number in range(count)}))
         assert await worker.state_after(0) is WORKING
         assert await worker.state_after(1) is STUCK
 

@@ -28,7 +28,7 @@ async def _no_connection(stream: GroupStream) -> None:
 
 class _TestIsBroker(Membership):
     def hear(self, **message: object) -> None:
-        self.link.hear(bus_pb2.SubscribeResponse(**message))
+        self.link.receive(bus_pb2.SubscribeResponse(**message))
 
     def greet(self) -> bus_pb2.SubscribeStart:
         return self.link.core.greeting(self.link.loop.time()).start

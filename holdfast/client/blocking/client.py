@@ -32,7 +32,7 @@ from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_key
 from holdfast.client.model.parameters import like_method
 from holdfast.client.model.payloads import chosen_decoder
-from holdfast.client.model.positions import Place, TimeBasis
+from holdfast.client.model.positions import PositionInput, TimeBasis
 from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import (
@@ -61,8 +61,8 @@ _FETCH = 1000
 class _ReplayOptions(TypedDict, total=False):
     """Lists the arguments that ``replay`` passes on."""
 
-    start: Place
-    end: Place | None
+    start: PositionInput
+    end: PositionInput | None
     where: str | Condition | None
     skip_redriven: bool
     partitions: Collection[int]

@@ -41,7 +41,7 @@ from holdfast.client.model.groups import (
 )
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.monitoring import Activity, StuckRecord, Summary
-from holdfast.client.model.positions import Place, TimeBasis
+from holdfast.client.model.positions import PositionInput, TimeBasis
 from holdfast.client.model.received import Nack, ReceivedList
 from holdfast.client.model.replays import ReplayInfo
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
@@ -239,8 +239,8 @@ class BlockingCalls:
         schema: Any = None,
         *,
         decode: Callable[[bytes], Any] | None = None,
-        start: Place = "earliest",
-        end: Place | None = None,
+        start: PositionInput = "earliest",
+        end: PositionInput | None = None,
         where: str | None = None,
         timeout: Duration | None = None,
     ) -> SchemaReport:
@@ -686,7 +686,7 @@ class BlockingCalls:
         *,
         key: Key | None = None,
         trace_id: str | None = None,
-        start: Place | None = None,
+        start: PositionInput | None = None,
         limit: int = 20,
         timeout: Duration | None = None,
     ) -> list[FoundRecord]:
@@ -991,8 +991,8 @@ class BlockingCalls:
         self,
         topic: str | Sequence[str],
         *,
-        start: Place = "earliest",
-        end: Place | None = None,
+        start: PositionInput = "earliest",
+        end: PositionInput | None = None,
         where: str | Condition | None = None,
         skip_redriven: bool = False,
         partitions: Collection[int] = (),
@@ -1280,7 +1280,7 @@ class BlockingCalls:
         self,
         name: str,
         topic: str | None,
-        to: Place,
+        to: PositionInput,
         *,
         partitions: Collection[int] = (),
         timeout: Duration | None = None,
@@ -1304,7 +1304,7 @@ class BlockingCalls:
             self._client.seek_group(name, topic, to, partitions=partitions, timeout=timeout)
         )
 
-    def seek_route(self, name: str, to: Place, *, timeout: Duration | None = None) -> RouteInfo:
+    def seek_route(self, name: str, to: PositionInput, *, timeout: Duration | None = None) -> RouteInfo:
         """Move a route, for example back to the records that a wrong condition has passed over.
 
         The route judges all records from there on, so it copies earlier matches a second time. Records that
@@ -1391,7 +1391,7 @@ class BlockingCalls:
         to: str,
         where: str | Condition | None = None,
         new_key: str | None = None,
-        start: Place = "latest",
+        start: PositionInput = "latest",
         dead_letter: str | None = None,
         exclude: str | Sequence[str] = (),
         timeout: Duration | None = None,
@@ -1538,8 +1538,8 @@ class BlockingCalls:
         name: str,
         group: str,
         *,
-        start: Place,
-        end: Place | None = None,
+        start: PositionInput,
+        end: PositionInput | None = None,
         topics: str | Sequence[str] | None = None,
         where: str | Condition | None = None,
         rate: float | None = None,

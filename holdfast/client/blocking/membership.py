@@ -50,8 +50,8 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
     def hear(self, event: SubscriptionEvent) -> None:
         """Release buffered records of revoked partitions, and drop lost ones. Runs on the loop's thread."""
         if isinstance(event, Revoking):
-            places = event.partitions
-            for record in self._fetched.withdraw(lambda record: (record.topic, record.partition) in places):
+            revoked = event.partitions
+            for record in self._fetched.withdraw(lambda record: (record.topic, record.partition) in revoked):
                 self._membership.release(record)
         elif isinstance(event, Lost):
             lost = event.topic, event.partition, event.offset
@@ -65,21 +65,21 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
     def ack_through(self, record: Record) -> Awaitable[None]:
         """Acknowledge this record and all earlier ones of its partition. See ``Membership.ack_through``."""
         self._membership.check_ack()
-        return self._say(self._membership.ack_through, record)
+        return self._call_on_loop(self._membership.ack_through, record)
 
     def pause(self, *, breaker: bool = False) -> None:
         """Stop deliveries until ``resume``. Buffered records can still be taken. See ``Membership.pause``."""
-        self._say(lambda: self._membership.pause(breaker=breaker))
+        self._call_on_loop(lambda: self._membership.pause(breaker=breaker))
 
     def resume(self) -> None:
         """Resume deliveries after ``pause``."""
-        self._say(self._membership.resume)
+        self._call_on_loop(self._membership.resume)
 
     def set_max_in_flight(self, count: int) -> None:
         """Change the ``max_in_flight`` of ``join``. See ``Membership.set_max_in_flight``."""
         # The check runs here, because an error on the loop's thread would not reach the caller.
         check_count(count, "max_in_flight", MAX_IN_FLIGHT)
-        self._say(self._membership.set_max_in_flight, count)
+        self._call_on_loop(self._membership.set_max_in_flight, count)
 
     def settled(self, timeout: Duration | None = None) -> None:
         """Wait until all acks and nacks so far are durable or refused. See ``Membership.settled``."""
@@ -93,10 +93,10 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
                 lambda other: other[:2] == record[:2] and other.offset >= record.offset
             )
 
-        def tell() -> None:
+        def fail_and_release() -> None:
             what(record, *arguments)
             # If the outcome came too late to count, the member still holds the withdrawn records.
             for other in behind:
                 self._membership.release(other)
 
-        return self._say(tell)
+        return self._call_on_loop(fail_and_release)

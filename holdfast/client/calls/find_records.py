@@ -10,7 +10,7 @@ from holdfast.client.calls.groups import GroupCalls
 from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.model.groups import FoundRecord
 from holdfast.client.model.inputs import Key, to_key, to_whole
-from holdfast.client.model.positions import Place
+from holdfast.client.model.positions import PositionInput
 from holdfast.client.model.times import Duration, from_us
 from holdfast.common.trace_context import trace_id_of
 from holdfast.errors import InvalidArgumentError
@@ -25,7 +25,7 @@ class FindCalls(ReadingCalls, GroupCalls):
         *,
         key: Key | None = None,
         trace_id: str | None = None,
-        start: Place | None = None,
+        start: PositionInput | None = None,
         limit: int = 20,
         timeout: Duration | None = None,
     ) -> list[FoundRecord]:

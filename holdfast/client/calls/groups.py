@@ -25,7 +25,7 @@ from holdfast.client.model.groups import (
     to_place,
 )
 from holdfast.client.model.inputs import Key, to_idempotency_key, to_whole
-from holdfast.client.model.positions import Place, to_partitions, to_position
+from holdfast.client.model.positions import PositionInput, to_partitions, to_position
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.feature_level import check_filter_level
@@ -116,7 +116,7 @@ class GroupCalls(Calls):
         self,
         name: str,
         topic: str | None,
-        to: Place,
+        to: PositionInput,
         *,
         partitions: Collection[int] = (),
         timeout: Duration | None = None,

@@ -107,7 +107,7 @@ class MemberCalls(Calls):
         check_count(max_in_flight, "max_in_flight", MAX_IN_FLIGHT)
         check_count(concurrency, "concurrency", _MAX_CONCURRENCY)
         static_grace = seconds_of(static_grace, "static_grace")
-        _check_place(member_id, static_grace)
+        _check_static_member(member_id, static_grace)
         asked = None if definition is None else to_definition(definition)
         return self._join(
             group,
@@ -272,7 +272,7 @@ class MemberCalls(Calls):
             HoldfastError: a group cannot be joined, or the membership has failed permanently.
         """
         grace, static_grace = to_wait(grace, "grace"), seconds_of(static_grace, "static_grace")
-        _check_place(member_id, static_grace)
+        _check_static_member(member_id, static_grace)
         await self._host.run(
             grace=grace,
             signals=signals,
@@ -289,7 +289,7 @@ class MemberCalls(Calls):
         self._host.stop(seconds_of(grace, "grace"))
 
 
-def _check_place(member_id: str | None, static_grace: float | None) -> None:
+def _check_static_member(member_id: str | None, static_grace: float | None) -> None:
     if member_id is not None and not isinstance(member_id, str):
         raise _invalid("member_id", f"must be a text, not {type(member_id).__name__}")
     if static_grace is None:

@@ -25,7 +25,7 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import Start
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.payloads import chosen_decoder
-from holdfast.client.model.positions import Place, TimeBasis, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_position
 from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import Batch, Payload_co, Record
@@ -68,8 +68,8 @@ class ReadingCalls(Calls):
         *,
         payload: TypeForm[Payload_co] = None,  # type: ignore[assignment]  # noqa: RUF013
         decode: Callable[[bytes], Payload_co] | None = None,
-        start: Place = "earliest",
-        end: Place | None = None,
+        start: PositionInput = "earliest",
+        end: PositionInput | None = None,
         where: str | Condition | None = None,
         skip_redriven: bool = False,
         partitions: Collection[int] = (),
@@ -151,8 +151,8 @@ class ReadingCalls(Calls):
         self,
         topic: str | Sequence[str],
         *,
-        start: Place = "earliest",
-        end: Place | None = None,
+        start: PositionInput = "earliest",
+        end: PositionInput | None = None,
         where: str | Condition | None = None,
         skip_redriven: bool = False,
         partitions: Collection[int] = (),

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.inputs import to_condition_text, to_text
-from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_basis, to_position
 from holdfast.client.model.replays import ReplayInfo, from_replay
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection, Tries
@@ -25,8 +25,8 @@ class NamedReplayCalls(Calls):
         name: str,
         group: str,
         *,
-        start: Place,
-        end: Place | None = None,
+        start: PositionInput,
+        end: PositionInput | None = None,
         topics: str | Sequence[str] | None = None,
         where: str | Condition | None = None,
         rate: float | None = None,

@@ -17,7 +17,7 @@ from holdfast.client.model.inputs import (
     to_key,
     to_text,
 )
-from holdfast.client.model.positions import Place, to_position
+from holdfast.client.model.positions import PositionInput, to_position
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
 from holdfast.client.model.times import Duration, Time, to_seconds, to_us
 from holdfast.client.transport.connection import Tries
@@ -49,7 +49,7 @@ class RouteCalls(Calls):
         to: str,
         where: str | Condition | None = None,
         new_key: str | None = None,
-        start: Place = "latest",
+        start: PositionInput = "latest",
         dead_letter: str | None = None,
         exclude: str | Sequence[str] = (),
         timeout: Duration | None = None,
@@ -89,7 +89,7 @@ class RouteCalls(Calls):
             )
         return _positioned(answer)
 
-    async def seek_route(self, name: str, to: Place, *, timeout: Duration | None = None) -> RouteInfo:
+    async def seek_route(self, name: str, to: PositionInput, *, timeout: Duration | None = None) -> RouteInfo:
         """Move a route, for example back to the records that a wrong condition has passed over.
 
         The route judges all records from there on, so it copies earlier matches a second time. Records that
@@ -235,7 +235,7 @@ def set_route_request(
     to: str,
     where: str | Condition | None,
     new_key: str | None,
-    start: Place,
+    start: PositionInput,
     dead_letter: str | None,
     now_us: int,
     exclude: str | Sequence[str] = (),

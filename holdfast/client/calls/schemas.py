@@ -17,7 +17,7 @@ from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.inputs import to_whole
 from holdfast.client.model.payloads import Decoder, chosen_decoder
-from holdfast.client.model.positions import Place
+from holdfast.client.model.positions import PositionInput
 from holdfast.client.model.round_trips import IgnoredFields
 from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
 from holdfast.client.model.times import Duration
@@ -155,8 +155,8 @@ class SchemaCalls(Calls):
         schema: Any = None,
         *,
         decode: Callable[[bytes], Any] | None = None,
-        start: Place = "earliest",
-        end: Place | None = None,
+        start: PositionInput = "earliest",
+        end: PositionInput | None = None,
         where: str | None = None,
         timeout: Duration | None = None,
     ) -> SchemaReport:

@@ -110,10 +110,10 @@ class Bundler:
     def _count(self, batch: Batch) -> None:
         """Count a batch. The parts of a merged replay share a decoded batch, whose bytes count once."""
         self._records += len(batch)
-        place = batch.topic, batch.partition
+        partition_id = batch.topic, batch.partition
         base_offset, size = decoded_extent(batch)
-        if self._counted.get(place) != base_offset:
-            self._counted[place] = base_offset
+        if self._counted.get(partition_id) != base_offset:
+            self._counted[partition_id] = base_offset
             self._bytes += size
 
     def _add(self, item: Batch | Callable[[], object]) -> None:

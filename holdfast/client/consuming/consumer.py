@@ -32,7 +32,7 @@ class Subscription(Membership):
         """
         await self.settled(timeout)
         view = self._core.view
-        return {place: max(start, view.committed.get(place, 0)) for place, start in view.starts.items()}
+        return {each: max(start, view.committed.get(each, 0)) for each, start in view.starts.items()}
 
     def consumed(self, records: Iterable[Record]) -> None:
         """Note that a transaction has settled these records; ``committed`` counts them."""
@@ -47,4 +47,4 @@ class Subscription(Membership):
     def fence(self, topic: str, partition: int) -> int:
         """Return the generation since which this member owns the partition; 0: not known."""
         found = self._core.records.partitions.get((topic, partition))
-        return found.fence if found is not None and found.slot else 0
+        return found.fence if found is not None and found.alias else 0

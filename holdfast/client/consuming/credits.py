@@ -59,14 +59,14 @@ class Credits:
         self.granted += more
         return more
 
-    def pauses(self, *, tells_changes: bool, shrinks: bool) -> Iterator[bus_pb2.PauseRequest]:
+    def pauses(self, *, reports_changes: bool, shrinks: bool) -> Iterator[bus_pb2.PauseRequest]:
         """Yield the pending requests to pause or resume. Each cancels the credits.
 
         Args:
-            tells_changes: the broker must learn of the application's pause or resume.
+            reports_changes: the broker must learn of the application's pause or resume.
             shrinks: take surplus credits back, which only a pause can do.
         """
-        if tells_changes and self.paused_there != (paused := self.paused or self.closing):
+        if reports_changes and self.paused_there != (paused := self.paused or self.closing):
             self.paused_there = paused
             yield bus_pb2.PauseRequest(paused=paused, breaker=self.paused and self.breaker)
             self.granted = 0

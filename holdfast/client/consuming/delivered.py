@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import repeat
 
-from holdfast.client.consuming.record_states import Place
+from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.model.types import Acknowledger, Batch, Record, make_record
 from holdfast.common.collector import CollectorPause
 from holdfast.common.offset_runs import offsets_of
@@ -64,7 +64,7 @@ def from_stored(stored: records_pb2.StoredBatch, data: bytes, subscription: Ackn
 
 
 def from_sparse(
-    place: Place, sparse: bus_pb2.SparseBatch, data: bytes, subscription: Acknowledger
+    partition_id: PartitionId, sparse: bus_pb2.SparseBatch, data: bytes, subscription: Acknowledger
 ) -> Delivered:
     """Decode a SparseBatch; ``data`` as for ``from_stored``.
 
@@ -81,8 +81,8 @@ def from_sparse(
     def make() -> Iterable[Record]:
         keys = columns.keys
         fields = zip(
-            repeat(place[0]),
-            repeat(place[1]),
+            repeat(partition_id[0]),
+            repeat(partition_id[1]),
             offsets,
             keys if all(keys) else [key or None for key in keys],
             columns.values,
@@ -94,7 +94,7 @@ def from_sparse(
         )
         return map(make_record, fields)
 
-    return Delivered(place[0], offsets, append_times, make)
+    return Delivered(partition_id[0], offsets, append_times, make)
 
 
 def _append_times(sparse: bus_pb2.SparseBatch, count: int) -> Sequence[int]:

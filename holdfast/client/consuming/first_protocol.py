@@ -12,7 +12,7 @@ from typing import cast
 import grpc
 
 from holdfast.client.consuming.acks import PartitionAcks
-from holdfast.client.consuming.record_states import Place
+from holdfast.client.consuming.record_states import PartitionId
 from holdfast.common.offset_runs import offsets_of
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
@@ -27,7 +27,7 @@ class FirstProtocol:
     """Holds the acks of one subscription across its streams."""
 
     def __init__(self) -> None:
-        self.partitions: dict[Place, PartitionAcks] = {}
+        self.partitions: dict[PartitionId, PartitionAcks] = {}
 
     def over(self, call: Stream) -> Stream:
         """Wrap a call of protocol 0 so that it takes and returns messages of protocol 2."""
@@ -40,13 +40,13 @@ class _Call:
     def __init__(self, memory: FirstProtocol, call: Stream) -> None:
         self._memory = memory
         self._call = call
-        self._heard: deque[bus_pb2.SubscribeResponse] = deque()
+        self._responses: deque[bus_pb2.SubscribeResponse] = deque()
         self._fresh = True
-        self._slots: dict[Place, int] = {}
-        self._places: dict[int, Place] = {}
-        self._last_slot = 0
+        self._aliases: dict[PartitionId, int] = {}
+        self._partition_ids: dict[int, PartitionId] = {}
+        self._last_alias = 0
         #: Maps the number of each Settle that is not durable yet to the offsets that must be committed.
-        self._waiting: dict[int, dict[Place, int]] = {}
+        self._waiting: dict[int, dict[PartitionId, int]] = {}
 
     # -- to the broker ------------------------------------------------------------
 
@@ -77,12 +77,12 @@ class _Call:
         if settle.nacks:
             raise UnavailableError("a broker of release 0.1 redelivers records only to new streams")
         for ack in settle.acks:
-            partition = self._memory.partitions.get(self._places.get(ack.slot, ("", 0)))
+            partition = self._memory.partitions.get(self._partition_ids.get(ack.slot, ("", 0)))
             if partition is not None:
                 for offset in offsets_of(ack.base, ack.runs):
                     partition.ack(offset)
         await self._send_acks()
-        goals = {place: partition.goal() for place, partition in self._memory.partitions.items()}
+        goals = {partition_id: acks.goal() for partition_id, acks in self._memory.partitions.items()}
         self._waiting[settle.number] = goals
         self._confirm()
         if settle.credits:
@@ -111,7 +111,7 @@ class _Call:
 
     async def read(self) -> object:
         """Return the broker's next message, translated to protocol 2, or the end-of-stream marker."""
-        while not self._heard:
+        while not self._responses:
             response = await self._call.read()
             if not isinstance(response, bus_pb2.SubscribeResponse):
                 return response  # The stream has ended.
@@ -125,38 +125,38 @@ class _Call:
                     partition = self._memory.partitions.get((part.topic, part.partition))
                     if partition is not None:
                         partition.commit(part.offset)
-                self._heard.append(response)
+                self._responses.append(response)
                 self._confirm()
             elif kind == "ack_refused":
                 self._refuse(response.ack_refused)
-        return self._heard.popleft()
+        return self._responses.popleft()
 
     def _assign(self, assignment: bus_pb2.Assignment) -> None:
         partitions = self._memory.partitions
         starts = {(part.topic, part.partition): part.start_offset for part in assignment.partitions}
-        for place in [place for place in partitions if place not in starts]:
-            del partitions[place]
-        for place in [place for place in self._slots if place not in starts]:
-            del self._places[self._slots.pop(place)]
+        for partition_id in [partition_id for partition_id in partitions if partition_id not in starts]:
+            del partitions[partition_id]
+        for partition_id in [partition_id for partition_id in self._aliases if partition_id not in starts]:
+            del self._partition_ids[self._aliases.pop(partition_id)]
         for part in assignment.partitions:
-            place = part.topic, part.partition
-            if place not in partitions:
-                partitions[place] = PartitionAcks(part.start_offset)
+            partition_id = part.topic, part.partition
+            if partition_id not in partitions:
+                partitions[partition_id] = PartitionAcks(part.start_offset)
             elif self._fresh:
-                partitions[place].restart(part.start_offset)
-            if place not in self._slots:
-                self._last_slot += 1
-                self._slots[place] = self._last_slot
-                self._places[self._last_slot] = place
-            part.slot = self._slots[place]
+                partitions[partition_id].restart(part.start_offset)
+            if partition_id not in self._aliases:
+                self._last_alias += 1
+                self._aliases[partition_id] = self._last_alias
+                self._partition_ids[self._last_alias] = partition_id
+            part.slot = self._aliases[partition_id]
         if self._fresh:
             self._fresh = False
             definition = bus_pb2.GroupDefinition(
                 ordering=bus_pb2.ORDERING_PARTITION, semantics=bus_pb2.SEMANTICS_AT_LEAST_ONCE
             )
             welcome = bus_pb2.Welcome(heartbeat_ms=_HEARTBEAT_MS, definition=definition)
-            self._heard.append(bus_pb2.SubscribeResponse(welcome=welcome))
-        self._heard.append(bus_pb2.SubscribeResponse(assignment=assignment))
+            self._responses.append(bus_pb2.SubscribeResponse(welcome=welcome))
+        self._responses.append(bus_pb2.SubscribeResponse(assignment=assignment))
 
     async def _deliver(self, delivery: bus_pb2.Delivery) -> None:
         """Queue a delivery without the records acknowledged on an earlier stream, and ack those again."""
@@ -179,24 +179,24 @@ class _Call:
             await self._send_acks()
             await self._call.write(bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=again)))
         if found.batches:
-            self._heard.append(bus_pb2.SubscribeResponse(delivery=found))
+            self._responses.append(bus_pb2.SubscribeResponse(delivery=found))
 
     def _refuse(self, refused: bus_pb2.AckRefused) -> None:
         span = refused.range
-        slot = self._slots.get((span.topic, span.partition), 0)
+        alias = self._aliases.get((span.topic, span.partition), 0)
         settled = bus_pb2.Settled()
         settled.refusals.add(
-            slot=slot, first_offset=span.first_offset, last_offset=span.last_offset, error=refused.error
+            slot=alias, first_offset=span.first_offset, last_offset=span.last_offset, error=refused.error
         )
-        self._heard.append(bus_pb2.SubscribeResponse(settled=settled))
+        self._responses.append(bus_pb2.SubscribeResponse(settled=settled))
 
     def _confirm(self) -> None:
         """Confirm the Settles whose acks are durable up to the first unacknowledged record."""
         partitions = self._memory.partitions
         for number, goals in list(self._waiting.items()):
             if all(
-                place not in partitions or partitions[place].committed >= goal
-                for place, goal in goals.items()
+                partition_id not in partitions or partitions[partition_id].committed >= goal
+                for partition_id, goal in goals.items()
             ):
                 del self._waiting[number]
-                self._heard.append(bus_pb2.SubscribeResponse(settled=bus_pb2.Settled(number=number)))
+                self._responses.append(bus_pb2.SubscribeResponse(settled=bus_pb2.Settled(number=number)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from holdfast.client.consuming.consumer import NOTHING
-from holdfast.client.consuming.membership import check_said
+from holdfast.client.consuming.membership import check_outcome
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record, Settler
 
@@ -34,21 +34,21 @@ class FromThreads:
 
     def ack(self, record: Record) -> Awaitable[None]:
         """See ``Membership.ack``."""
-        return self._say(self._member.ack, record)
+        return self._call_on_loop(self._member.ack, record)
 
     def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """See ``Record.nack``."""
-        check_said(delay, error)  # An error on the loop's thread would not reach the caller.
+        check_outcome(delay, error)  # An error on the loop's thread would not reach the caller.
         return self._failed(self._member.nack, record, delay, error)
 
     def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """See ``Record.park``."""
-        check_said(delay, error)
+        check_outcome(delay, error)
         return self._failed(self._member.park, record, delay, error)
 
     def reject(self, record: Record, error: str = "") -> Awaitable[None]:
         """See ``Record.reject``."""
-        check_said(None, error)
+        check_outcome(None, error)
         return self._failed(self._member.reject, record, error)
 
     def release(self, record: Record) -> Awaitable[None]:
@@ -57,13 +57,13 @@ class FromThreads:
 
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """See ``Record.extend``."""
-        check_said(seconds, field="seconds")
-        return self._say(self._member.extend, record, seconds)
+        check_outcome(seconds, field="seconds")
+        return self._call_on_loop(self._member.extend, record, seconds)
 
     def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:
         """Forward an outcome that leaves the record unhandled."""
-        return self._say(what, record, *arguments)
+        return self._call_on_loop(what, record, *arguments)
 
-    def _say(self, what: Callable[..., object], *arguments: object) -> Awaitable[None]:
+    def _call_on_loop(self, what: Callable[..., object], *arguments: object) -> Awaitable[None]:
         self._call(what, *arguments)
         return NOTHING

@@ -62,7 +62,7 @@ class GroupStream(Link):
         self.is_away = True
         self._first_protocol = FirstProtocol()
         #: The times of the last message received, of the last message sent, and of the event loop's last run.
-        self._heard = self._said = self._turned = 0.0
+        self._received_at = self._sent_at = self._turned = 0.0
         #: The address and the term of the stream's leader.
         self._server, self._term = "", 0
         self._flush = asyncio.Event()
@@ -178,7 +178,7 @@ class GroupStream(Link):
 
     async def _send(self, call: Stream, request: bus_pb2.SubscribeRequest) -> None:
         await call.write(request)
-        self._said = self.loop.time()
+        self._sent_at = self.loop.time()
 
     async def _read(self, call: Stream, backoff: Backoff) -> None:
         while True:
@@ -187,11 +187,11 @@ class GroupStream(Link):
                 if self.core.phase is Phase.LEAVING:
                     return
                 raise UnavailableError("the broker ended the subscription")
-            self._heard = now = self.loop.time()
+            self._received_at = now = self.loop.time()
             if self._stood_still(now) and not response.HasField("heartbeat"):
                 await self._check_leader()
                 self._turned = self.loop.time()
-            kind = self.hear(response)
+            kind = self.receive(response)
             if kind == "assignment":
                 self.is_away = False
                 backoff.reset()
@@ -237,7 +237,7 @@ class GroupStream(Link):
             if not (error.retriable or is_bug) or (give_up is not None and self.loop.time() >= give_up):
                 self.end(error)
                 return
-            self.tell(Disconnected(error))
+            self.emit(Disconnected(error))
             if is_bug:
                 logger.warning("a member's stream to %s has failed; it joins again: %s", self._server, error)
             if FORKS.under_way:
@@ -267,7 +267,7 @@ class GroupStream(Link):
         stream = endpoint.subscribe()
         self.speaks_first_protocol = self.core.hello.plain and endpoint.first_protocol
         call = self._first_protocol.over(stream) if self.speaks_first_protocol else stream
-        self._heard = self._turned = self.loop.time()
+        self._received_at = self._turned = self.loop.time()
         reading = self.loop.create_task(self._read(call, backoff))
         tasks = [
             reading,
@@ -316,7 +316,7 @@ class GroupStream(Link):
                 continue
             if self._stood_still(now):
                 await self._check_leader()
-            elif now - self._heard >= _SILENCE_SECONDS / 2:
+            elif now - self._received_at >= _SILENCE_SECONDS / 2:
                 await self._check_leader(besides=self._server)
             self._turned, unchecked = self.loop.time(), 0
 

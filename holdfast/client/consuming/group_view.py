@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from holdfast.client.consuming.record_states import Place
+from holdfast.client.consuming.record_states import PartitionId
 from holdfast.v1 import bus_pb2
 
 
@@ -29,5 +29,5 @@ class GroupView:
     missing_topics: frozenset[str] = frozenset()
     dropped_topics: frozenset[str] = frozenset()
     #: The offset at which the delivery of each partition began.
-    starts: dict[Place, int] = field(default_factory=dict)
-    committed: dict[Place, int] = field(default_factory=dict)
+    starts: dict[PartitionId, int] = field(default_factory=dict)
+    committed: dict[PartitionId, int] = field(default_factory=dict)

@@ -8,7 +8,7 @@ from itertools import groupby, repeat
 from operator import countOf, itemgetter
 from typing import NamedTuple
 
-from holdfast.client.consuming.record_states import Hold, Partition, Place, Standing, State, Ticket
+from holdfast.client.consuming.record_states import Hold, PartitionId, PartitionState, State, Ticket, Validity
 from holdfast.client.consuming.settles import Settles
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.events import Lost
@@ -32,23 +32,23 @@ _HELD = *_OPEN, _CLAIMED
 _UNDECIDED = *_HELD, _UNCLAIMED
 _CLAIMS = _CLAIMED, State.DECIDED
 #: In these two cases the member sends the outcome, and the broker decides whether it counts.
-_REPORTED = _VALID, _BEFORE_SEEK = Standing.VALID, Standing.BEFORE_SEEK
+_REPORTED = _VALID, _BEFORE_SEEK = Validity.VALID, Validity.BEFORE_SEEK
 
 
 class Refused(NamedTuple):
     """Says that the outcomes of a range of offsets do not count, and why."""
 
-    place: Place
+    partition: PartitionId
     first: int
     last: int
-    standing: Standing
+    validity: Validity
 
 
 class InFlightRecords:
     """Tracks the records of one member.
 
     Args:
-        tell: takes the news for the application. It must not call back.
+        emit: receives the events for the application. It must not call back.
         in_order: the group is ordered by partition, so a failure voids the partition's later records.
         claims_work: after a reconnection, claim the records that the application works on. Otherwise they are
             delivered again, unless they are acknowledged first.
@@ -57,17 +57,17 @@ class InFlightRecords:
     in_order: bool
 
     def __init__(
-        self, tell: Callable[[Lost | Refused], None], *, in_order: bool, claims_work: bool = True
+        self, emit: Callable[[Lost | Refused], None], *, in_order: bool, claims_work: bool = True
     ) -> None:
-        self._tell = tell
+        self._emit = emit
         self.in_order = in_order
         self._claims_work = claims_work
         #: With "at_most_once", the broker settles records before it delivers them. Such a record has no state
         #: here, and counts as open until the application takes it, even after a reconnection.
         self.settled_before = False
-        self.partitions: dict[Place, Partition] = {}
-        #: The partitions that are assigned on this connection, by their number on the wire (``slot``).
-        self.slots: dict[int, Partition] = {}
+        self.partitions: dict[PartitionId, PartitionState] = {}
+        #: The partitions that are assigned on this connection, by alias.
+        self.aliases: dict[int, PartitionState] = {}
         self.settles = Settles()
         #: The number of open records.
         self.open = 0
@@ -77,7 +77,7 @@ class InFlightRecords:
         #: The number of the latest delivery at the time when the application last lost a record, or 0.
         self.lost_at = 0
 
-    def judge(self, record: Record) -> tuple[Standing, Partition | None, Hold | None]:
+    def judge(self, record: Record) -> tuple[Validity, PartitionState | None, Hold | None]:
         """Tell whether the delivery of a record still counts, and find its partition and state.
 
         Every outcome, extension and transaction passes this test.
@@ -86,11 +86,11 @@ class InFlightRecords:
         hold = None if partition is None else partition.records.get(record[2])
         number = self.number_of(record, hold)
         if number <= self._restored_at and not self.settled_before:
-            return Standing.BEFORE_RESTORE, partition, hold
+            return Validity.BEFORE_RESTORE, partition, hold
         if partition is None or hold is None or hold.state not in _UNDECIDED:
-            return Standing.OVER, partition, hold
+            return Validity.OVER, partition, hold
         if number < hold.since:
-            return Standing.SUPERSEDED, partition, hold
+            return Validity.SUPERSEDED, partition, hold
         return _BEFORE_SEEK if partition.predates_seek(hold.ticket) else _VALID, partition, hold
 
     def number_of(self, record: Record, hold: Hold | None) -> int:
@@ -102,20 +102,20 @@ class InFlightRecords:
             return self._restored_at
         return self._number + 1
 
-    def _remove(self, partition: Partition, offset: int) -> Hold:
+    def _remove(self, partition: PartitionState, offset: int) -> Hold:
         hold = partition.records.pop(offset)
         self.open -= hold.state in _OPEN
         return hold
 
-    def _tell_lost(self, partition: Partition, offset: int) -> None:
+    def _emit_lost(self, partition: PartitionState, offset: int) -> None:
         self.lost_at = self._number
-        self._tell(Lost(*partition.place, offset))
+        self._emit(Lost(*partition.id, offset))
 
-    def _lose(self, partition: Partition, states: Container[State], first: int = 0) -> None:
+    def _lose(self, partition: PartitionState, states: Container[State], first: int = 0) -> None:
         """Take the records in these states away from an offset on, and tell who works on them."""
         for offset in [at for at, hold in partition.records.items() if at >= first and hold.state in states]:
             if self._remove(partition, offset).state in _AT_WORK:
-                self._tell_lost(partition, offset)
+                self._emit_lost(partition, offset)
 
     # -- from the broker --------------------------------------------------------------
 
@@ -125,9 +125,9 @@ class InFlightRecords:
         ticket = Ticket(self._number, lease)
         return Hold(_WAITING, ticket, self._number), Hold(_BEGUN, ticket, self._number)
 
-    def deliver(self, slot: int, waiting: Hold, offsets: Sequence[int]) -> Partition | None:
+    def deliver(self, alias: int, waiting: Hold, offsets: Sequence[int]) -> PartitionState | None:
         """Note delivered records and return their partition; None if they are void and must be dropped."""
-        partition = self.slots.get(slot)
+        partition = self.aliases.get(alias)
         if partition is None or (partition.failed and self._is_void(partition, waiting.ticket, offsets)):
             return None
         if not self.settled_before:
@@ -142,36 +142,36 @@ class InFlightRecords:
         self.open += len(offsets)
         return partition
 
-    def take_away(self, partition: Partition, first: int) -> None:
+    def take_away(self, partition: PartitionState, first: int) -> None:
         """Drop the open records of an ordered partition that the broker delivers again from an offset on."""
         self._lose(partition, _OPEN, first)
 
-    def _deliver_again(self, partition: Partition, offset: int, waiting: Hold) -> None:
+    def _deliver_again(self, partition: PartitionState, offset: int, waiting: Hold) -> None:
         if offset in partition.records:
             earlier = self._remove(partition, offset)
             if earlier.state is State.LATE:
                 self.ack_late(partition, waiting.ticket, offset)
                 return
             if earlier.state is _BEGUN:
-                self._tell_lost(partition, offset)
+                self._emit_lost(partition, offset)
             elif earlier.state is _UNCLAIMED:
                 # The application still has the earlier delivery of the record, whose outcome must count.
                 waiting = Hold(_WAITING, waiting.ticket, earlier.since)
         partition.records[offset] = waiting
         self.open += 1
 
-    def ack_late(self, partition: Partition, ticket: Ticket, offset: int) -> None:
+    def ack_late(self, partition: PartitionState, ticket: Ticket, offset: int) -> None:
         """Acknowledge a record that was handled under an earlier lease."""
         self.settles.ack(partition, ticket, (offset,))
 
-    def _note_late(self, partition: Partition, ticket: Ticket, offsets: Iterable[int]) -> None:
+    def _note_late(self, partition: PartitionState, ticket: Ticket, offsets: Iterable[int]) -> None:
         """Remember acks that did not count, unless a seek has asked for their records again."""
         if not partition.predates_seek(ticket):
             late = Hold(State.LATE, ticket, ticket.number)
             for offset in offsets:
                 partition.records.setdefault(offset, late)
 
-    def _is_void(self, partition: Partition, ticket: Ticket, offsets: Sequence[int]) -> bool:
+    def _is_void(self, partition: PartitionState, ticket: Ticket, offsets: Sequence[int]) -> bool:
         """Tell whether a delivery lies behind a failed record, and release it if so.
 
         Answers to later Settles do not end this state. Between two Settles the broker may have redelivered
@@ -186,51 +186,51 @@ class InFlightRecords:
             partition.failed.clear()  # The failed record is back, so later deliveries are valid again.
         return False
 
-    def answered(self, settled: bus_pb2.Settled) -> list[tuple[Place, bus_pb2.Refusal]]:
+    def answered(self, settled: bus_pb2.Settled) -> list[tuple[PartitionId, bus_pb2.Refusal]]:
         """Forget the Settles that the broker has answered, and return its refusals with their partitions."""
         reports = self.settles.unanswered.pop(settled.number, [])
         for number in settled.also[:]:
             reports += self.settles.unanswered.pop(number, ())
         for report in reports:
-            partition = self.slots.get(report.slot) if report.verdict is not ACK else None
+            partition = self.aliases.get(report.alias) if report.verdict is not ACK else None
             if partition is not None and partition.failed.get(report.offsets[0]) is report:
                 del partition.failed[report.offsets[0]]
         if not settled.refusals:
             return []
         for refusal in settled.refusals:
-            partition = self.slots.get(refusal.slot)
+            partition = self.aliases.get(refusal.slot)
             if partition is None or refusal.error.reason != LeaseExpiredError.reason:
                 continue
             refused = range(refusal.first_offset, refusal.last_offset + 1)
-            for _, slot, ticket, offsets, verdict in reports:
-                if slot == refusal.slot and verdict is ACK and ticket.number > self._reassigned_at:
+            for _, alias, ticket, offsets, verdict in reports:
+                if alias == refusal.slot and verdict is ACK and ticket.number > self._reassigned_at:
                     self._note_late(partition, ticket, [at for at in offsets if at in refused])
             if len(partition.records) > MAX_LATE + self.open:
                 self._lose(partition, (State.LATE,))
         # Other refusals concern lease extensions of records that were already reported as lost.
-        places = {each.slot: each.place for each in reports} | {n: it.place for n, it in self.slots.items()}
-        return [(places[each.slot], each) for each in settled.refusals if each.slot in places]
+        ids = {it.alias: it.partition_id for it in reports} | {n: it.id for n, it in self.aliases.items()}
+        return [(ids[each.slot], each) for each in settled.refusals if each.slot in ids]
 
     def assign(
         self, parts: Sequence[bus_pb2.AssignedPartition], kept: Iterable[bus_pb2.Holding] | None = None
     ) -> None:
-        """Replace the member's slots with a new assignment; records of removed slots are lost.
+        """Replace the member's assignment. The records of partitions that it removes are lost.
 
         Args:
             kept: the claims that the broker has granted, if this is the first assignment of a connection.
         """
         wanted = {part.slot for part in parts}
         self.settles.keep_only(wanted)
-        for slot in [slot for slot in self.slots if slot not in wanted]:
-            partition = self.slots.pop(slot)
+        for alias in [alias for alias in self.aliases if alias not in wanted]:
+            partition = self.aliases.pop(alias)
             self._lose(partition, _OPEN)
-            partition.slot, partition.failed = 0, {}
+            partition.alias, partition.failed = 0, {}
         for part in parts:
-            place = part.topic, part.partition
-            partition = self.slots[part.slot] = self.partitions.setdefault(place, Partition(place))
+            new = PartitionState((part.topic, part.partition))
+            partition = self.aliases[part.slot] = self.partitions.setdefault(new.id, new)
             generation = part.seek_generation or part.fence  # A seek changes an owned partition's fence.
             has_moved = partition.seek_generation not in (None, generation)
-            partition.slot, partition.fence, partition.seek_generation = part.slot, part.fence, generation
+            partition.alias, partition.fence, partition.seek_generation = part.slot, part.fence, generation
             if has_moved:
                 partition.sought_at = self._number
             if has_moved or kept is None or len(partition.records) > MAX_LATE:
@@ -239,11 +239,11 @@ class InFlightRecords:
         self._reassigned_at = self._number if kept is None else 0
         if kept is not None:
             granted = {(each.topic, each.partition): set(offsets_of(each.base, each.runs)) for each in kept}
-            for place, partition in self.partitions.items():
-                self._take_up(partition, granted.get(place, ()) if partition.slot else ())
-        self.partitions = {partition.place: partition for partition in self.slots.values()}
+            for partition_id, partition in self.partitions.items():
+                self._take_up(partition, granted.get(partition_id, ()) if partition.alias else ())
+        self.partitions = {partition.id: partition for partition in self.aliases.values()}
 
-    def _take_up(self, partition: Partition, granted: Container[int]) -> None:
+    def _take_up(self, partition: PartitionState, granted: Container[int]) -> None:
         """Continue with the claims that the broker has granted, and end the others."""
         nacks, dropped = [], []
         for offset, hold in list(partition.records.items()):
@@ -255,12 +255,12 @@ class InFlightRecords:
             elif hold.state in (*_CLAIMS, State.DROPPED):
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
-                    self._tell_lost(partition, offset)
+                    self._emit_lost(partition, offset)
                 # The broker also denies a claim whose ack it has stored, so an ack that was sent may have
                 # counted. The ack of a plain subscriber counts when the record is delivered again.
                 is_void = comes_again if offset in granted else self._claims_work and not hold.was_sent
                 if is_void and hold.state is State.DECIDED and hold.verdict is ACK:
-                    self._tell(Refused(partition.place, offset, offset, Standing.OVER))
+                    self._emit(Refused(partition.id, offset, offset, Validity.OVER))
                 if offset in granted and (comes_again or hold.state is State.DROPPED):
                     dropped.append((hold.ticket, offset))
                 elif offset in granted and hold.verdict is not ACK:
@@ -280,15 +280,15 @@ class InFlightRecords:
         at_work = _CLAIMED if self._claims_work else _UNCLAIMED
         for partition in self.partitions.values():
             self._lose(partition, (_WAITING, State.DROPPED))
-            partition.slot, partition.failed = 0, {}
+            partition.alias, partition.failed = 0, {}
             for offset, hold in partition.records.items():
                 if hold.state is _BEGUN:
                     partition.records[offset] = Hold(at_work, hold.ticket, hold.since)
                     self.open -= 1
                 hold.ticket.lease = 0
-        self.slots.clear()
-        for (place, _, ticket, offsets, verdict), was_sent in self.settles.withdraw():
-            records = self.partitions.setdefault(place, Partition(place)).records
+        self.aliases.clear()
+        for (partition_id, _, ticket, offsets, verdict), was_sent in self.settles.withdraw():
+            records = self.partitions.setdefault(partition_id, PartitionState(partition_id)).records
             decided, ticket.lease = Hold(State.DECIDED, ticket, ticket.number, verdict, was_sent), 0
             for offset in offsets:
                 if records.get(offset, decided).ticket.number <= ticket.number:
@@ -301,14 +301,14 @@ class InFlightRecords:
             claims.append(bus_pb2.Holding(topic=topic, partition=number, base=base, runs=runs))
         return claims
 
-    def claims(self) -> Mapping[Place, list[int]]:
+    def claims(self) -> Mapping[PartitionId, list[int]]:
         """Return the ascending offsets whose claims the broker has not answered."""
-        return {} if self.slots else self._offsets_in(_CLAIMS)
+        return {} if self.aliases else self._offsets_in(_CLAIMS)
 
-    def _offsets_in(self, states: Container[State]) -> dict[Place, list[int]]:
+    def _offsets_in(self, states: Container[State]) -> dict[PartitionId, list[int]]:
         return {
-            place: offsets
-            for place, partition in self.partitions.items()
+            partition_id: offsets
+            for partition_id, partition in self.partitions.items()
             if (offsets := [at for at, hold in partition.records.items() if hold.state in states])
         }
 
@@ -317,13 +317,13 @@ class InFlightRecords:
         self.disconnect()
         for partition in self.partitions.values():
             self._lose(partition, (_CLAIMED,))
-        for place, offsets in self._offsets_in((State.DECIDED,)).items():
-            self._tell(Refused(place, offsets[0], offsets[-1], Standing.BEFORE_RESTORE))
+        for partition_id, offsets in self._offsets_in((State.DECIDED,)).items():
+            self._emit(Refused(partition_id, offsets[0], offsets[-1], Validity.BEFORE_RESTORE))
         self.partitions, self._restored_at = {}, self._number
 
     # -- from the application -----------------------------------------------------------
 
-    def begin(self, partition: Partition, offset: int, begun: Hold) -> bool:
+    def begin(self, partition: PartitionState, offset: int, begun: Hold) -> bool:
         """Mark a record as taken by the application; return False if this delivery of it has ended."""
         if self.settled_before:
             self.open -= 1
@@ -335,7 +335,9 @@ class InFlightRecords:
         partition.records[offset] = begun if is_shared else Hold(_BEGUN, hold.ticket, hold.since)
         return True
 
-    def begin_all(self, partition: Partition, offsets: Sequence[int], waiting: Hold, begun: Hold) -> bool:
+    def begin_all(
+        self, partition: PartitionState, offsets: Sequence[int], waiting: Hold, begun: Hold
+    ) -> bool:
         """Mark records of one delivery as taken; mark none and return False if any needs its own check."""
         if self.settled_before:
             self.open -= len(offsets)
@@ -345,16 +347,16 @@ class InFlightRecords:
             partition.records.update(zip(offsets, repeat(begun)))
         return True
 
-    def _accepts(self, record: Record, standing: Standing) -> bool:
+    def _accepts(self, record: Record, validity: Validity) -> bool:
         """Tell whether a call for a record counts. Tell the application if a later delivery is the reason."""
-        if standing not in _REPORTED and standing is not Standing.OVER:
-            self._tell(Refused(record[:2], record.offset, record.offset, standing))
-        return standing in _REPORTED
+        if validity not in _REPORTED and validity is not Validity.OVER:
+            self._emit(Refused(record[:2], record.offset, record.offset, validity))
+        return validity in _REPORTED
 
     def report(self, record: Record, verdict: Verdict) -> bool:
         """Take a record's outcome; return False if that changes nothing."""
-        standing, partition, hold = self.judge(record)
-        if not self._accepts(record, standing) or partition is None or hold is None:
+        validity, partition, hold = self.judge(record)
+        if not self._accepts(record, validity) or partition is None or hold is None:
             return False
         if verdict is ACK:
             self._ack(partition, hold, [record[2]])
@@ -363,12 +365,12 @@ class InFlightRecords:
             for offset, later in partition.records.items() if self.in_order else ():
                 if offset > record.offset and later.state is _CLAIMED:
                     partition.records[offset] = Hold(State.DROPPED, later.ticket, later.since)
-                    self._tell_lost(partition, offset)
+                    self._emit_lost(partition, offset)
         elif hold.state in _OPEN:
             self._nack(partition, self._remove(partition, record.offset).ticket, record.offset, verdict)
         return hold.state is not _UNCLAIMED
 
-    def _ack(self, partition: Partition, hold: Hold, offsets: list[int]) -> None:
+    def _ack(self, partition: PartitionState, hold: Hold, offsets: list[int]) -> None:
         """Acknowledge records that share a state."""
         records = partition.records
         if hold.state is _CLAIMED:
@@ -381,7 +383,7 @@ class InFlightRecords:
             self.open -= count
             self.settles.ack(partition, hold.ticket, offsets if count == len(offsets) else set(offsets))
 
-    def _nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Verdict) -> None:
+    def _nack(self, partition: PartitionState, ticket: Ticket, offset: int, nack: Verdict) -> None:
         report = self.settles.nack(partition, ticket, offset, nack)
         if self.in_order:
             self._lose(partition, _OPEN, offset + 1)
@@ -393,8 +395,8 @@ class InFlightRecords:
         for record in records:
             groups[id(record[SUBSCRIPTION_FIELD]), record[0], record[1]].append(record)
         for some in groups.values():
-            standing, partition, hold = self.judge(some[0])
-            if standing is _VALID and partition is not None and hold is not None:
+            validity, partition, hold = self.judge(some[0])
+            if validity is _VALID and partition is not None and hold is not None:
                 offsets = list(map(_OFFSET, some))
                 if len(some) == 1 or countOf(map(partition.records.get, offsets), hold) == len(some):
                     self._ack(partition, hold, offsets)
@@ -408,9 +410,9 @@ class InFlightRecords:
         An earlier record that was delivered after this one is included only if the application has begun it
         and still holds this record.
         """
-        standing, partition, own = self.judge(record)
-        is_held = self._accepts(record, standing)
-        if partition is None or not (is_held or standing is Standing.OVER):
+        validity, partition, own = self.judge(record)
+        is_held = self._accepts(record, validity)
+        if partition is None or not (is_held or validity is Validity.OVER):
             return 0
         number, done = self.number_of(record, own), []
         for offset, hold in partition.records.items():
@@ -425,18 +427,18 @@ class InFlightRecords:
 
     def extend(self, record: Record, by_ms: int) -> bool:
         """Extend a record's lease to ``by_ms`` from now; return False if this connection holds none."""
-        standing, partition, hold = self.judge(record)
-        if not self._accepts(record, standing) or not partition or not hold or hold.state not in _OPEN:
+        validity, partition, hold = self.judge(record)
+        if not self._accepts(record, validity) or not partition or not hold or hold.state not in _OPEN:
             return False
         self.settles.extend(partition, hold.ticket, record.offset, by_ms)
         return True
 
     def lease(self, record: Record) -> tuple[int, int] | None:
-        """Return the slot and the lease under which a transaction may consume a record."""
-        standing, partition, hold = self.judge(record)
-        if standing is not _VALID or partition is None or hold is None or hold.state not in _OPEN:
+        """Return the alias and the lease under which a transaction may consume a record."""
+        validity, partition, hold = self.judge(record)
+        if validity is not _VALID or partition is None or hold is None or hold.state not in _OPEN:
             return None
-        return partition.slot, hold.ticket.lease
+        return partition.alias, hold.ticket.lease
 
     def holds(self, record: Record) -> bool:
         """Tell whether a delivery of a record still waits for its outcome."""
@@ -447,21 +449,21 @@ class InFlightRecords:
 
         A seek may have reopened the record before the answer came. A granted claim is therefore released.
         """
-        standing, partition, hold = self.judge(record)
-        if standing not in _REPORTED or partition is None or hold is None:
+        validity, partition, hold = self.judge(record)
+        if validity not in _REPORTED or partition is None or hold is None:
             return
         if hold.state is _CLAIMED:
             partition.records[record.offset] = Hold(State.DECIDED, hold.ticket, hold.since, RELEASE)
-        elif standing is _BEFORE_SEEK:
+        elif validity is _BEFORE_SEEK:
             self.report(record, RELEASE)
         elif hold.state in _OPEN:
             self._remove(partition, record.offset)
 
-    def release_waiting(self, slots: Container[int]) -> int:
-        """Release the records of these slots that the application has not begun, and return their number."""
+    def release_waiting(self, aliases: Container[int]) -> int:
+        """Release the waiting records of the partitions with these aliases, and return their number."""
         count = 0
-        for place, offsets in self._offsets_in((_WAITING,)).items():
-            if (partition := self.partitions[place]).slot in slots:
+        for partition_id, offsets in self._offsets_in((_WAITING,)).items():
+            if (partition := self.partitions[partition_id]).alias in aliases:
                 count += len(offsets)
                 for offset in offsets:
                     if offset in partition.records:  # In an ordered partition, one release voids the rest.
@@ -484,10 +486,10 @@ class InFlightRecords:
 
     def collect(self, *, even_empty: bool = False) -> list[bus_pb2.Settle]:
         """Take the pending outcomes as Settles. Claimed records from before a seek are released instead."""
-        for slot, ticket in list(self.settles.acks):
-            if not ticket.lease and self.slots[slot].predates_seek(ticket):
-                for offset in self.settles.acks.pop((slot, ticket)).offsets:
-                    self._tell(Refused(self.slots[slot].place, offset, offset, _BEFORE_SEEK))
-                    if offset not in self.slots[slot].records:  # A release would also hit a newer delivery.
-                        self.settles.nack(self.slots[slot], ticket, offset, RELEASE)
+        for alias, ticket in list(self.settles.acks):
+            if not ticket.lease and self.aliases[alias].predates_seek(ticket):
+                for offset in self.settles.acks.pop((alias, ticket)).offsets:
+                    self._emit(Refused(self.aliases[alias].id, offset, offset, _BEFORE_SEEK))
+                    if offset not in self.aliases[alias].records:  # A release would hit a newer delivery too.
+                        self.settles.nack(self.aliases[alias], ticket, offset, RELEASE)
         return self.settles.collect(even_empty=even_empty)

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 from holdfast.client.consuming.in_flight import Refused
-from holdfast.client.consuming.member_core import MemberCore, Signal, Warn
-from holdfast.client.consuming.record_states import Standing
+from holdfast.client.consuming.member_core import LogWarning, MemberCore, Signal
+from holdfast.client.consuming.record_states import Validity
 from holdfast.client.model.events import AckRefused, SubscriptionEvent
 from holdfast.client.transport.connection import Connection
 from holdfast.common.log_limit import LogLimit
@@ -117,10 +117,10 @@ class Link(ABC):
     async def stop(self) -> None:
         """End the connection at once, without a Leave."""
 
-    def hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
+    def receive(self, response: bus_pb2.SubscribeResponse) -> str | None:
         """Pass a message of the broker to the member, and return its kind."""
         try:
-            return self.core.hear(response)
+            return self.core.receive(response)
         finally:
             self.carry_out()
 
@@ -132,15 +132,15 @@ class Link(ABC):
             if isinstance(decision, Signal):
                 self._on_signal[decision]()
             elif isinstance(decision, Refused):
-                self.tell(AckRefused(*decision.place, decision.first, decision.last, self._why(decision)))
-            elif not isinstance(decision, Warn):
-                self.tell(decision)
+                self.emit(AckRefused(*decision.partition, decision.first, decision.last, self._why(decision)))
+            elif not isinstance(decision, LogWarning):
+                self.emit(decision)
             elif not decision.repeats or self._warnings.allows(self.loop.time()):
                 logger.warning("%s", decision.text)
 
     def _why(self, refused: Refused) -> HoldfastError:
         """Return the error for outcomes that do not count, and report it where the application looks."""
-        if refused.standing is Standing.BEFORE_RESTORE:
+        if refused.validity is Validity.BEFORE_RESTORE:
             self.dropped = self.connection.history.error(
                 "acks and nacks of earlier records do not count; the group continues from its restored "
                 "position"
@@ -149,15 +149,15 @@ class Link(ABC):
         why = (
             "was delivered again, so a call for its earlier delivery does not count; settle the record that "
             "came last"
-            if refused.standing is Standing.SUPERSEDED
+            if refused.validity is Validity.SUPERSEDED
             else "lost its lease during a reconnection, so its ack does not count and it may come again"
         )
-        error = LeaseExpiredError(f"the record at {format_place(*refused.place, refused.first)} {why}")
+        error = LeaseExpiredError(f"the record at {format_place(*refused.partition, refused.first)} {why}")
         if self._warnings.allows(self.loop.time()):
             logger.warning("group %s: %s", self.core.hello.group, error)
         return error
 
-    def tell(self, event: SubscriptionEvent) -> None:
+    def emit(self, event: SubscriptionEvent) -> None:
         """Pass an event to the application."""
         if self._on_event is not None:
             self._on_event(event)

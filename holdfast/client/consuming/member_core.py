@@ -22,7 +22,7 @@ from holdfast.client.consuming.deliveries import break_run, is_behind_break
 from holdfast.client.consuming.group_view import GroupView
 from holdfast.client.consuming.in_flight import InFlightRecords, Refused
 from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, LeaseClock
-from holdfast.client.consuming.record_states import UNCONFIRMED, Hold, Obstacle, Partition
+from holdfast.client.consuming.record_states import UNCONFIRMED, Hold, Obstacle, PartitionState
 from holdfast.client.model import events
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record
@@ -70,7 +70,7 @@ class Signal(IntEnum):
     PROGRESS = auto()
 
 
-class Warn(NamedTuple):
+class LogWarning(NamedTuple):
     """Asks for a warning in the application's log. One that ``repeats`` may be left out."""
 
     text: str
@@ -85,7 +85,7 @@ class Reader(Protocol):
     def ack(self, record: Record) -> object: ...
 
 
-Decision = Signal | Warn | Refused | events.SubscriptionEvent
+MemberDecision = Signal | LogWarning | Refused | events.SubscriptionEvent
 
 
 class MemberCore:
@@ -114,7 +114,7 @@ class MemberCore:
         self.asks_for: bus_pb2.GroupDefinition | None = None
         self._subscription: object = None
         self._count = count
-        self.decisions: deque[Decision] = deque()
+        self.decisions: deque[MemberDecision] = deque()
         self.phase = Phase.ACTIVE
         self.view = GroupView()
         self.credits = Credits(max_in_flight, 0 if queues else hello.prefetch_bytes)
@@ -125,18 +125,18 @@ class MemberCore:
         self.ack = self._acks.append
         self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=not hello.plain)
         #: The buffered deliveries, each with its partition and the WAITING and BEGUN states of its records.
-        self.queue: deque[tuple[Partition, Hold, Hold, Delivered]] = deque()
+        self.queue: deque[tuple[PartitionState, Hold, Hold, Delivered]] = deque()
         self._at = 0  # This many records of the first entry have been taken.
         #: The claims that the broker's Welcome has granted. It is None after the first assignment.
         self._kept: list[bus_pb2.Holding] | None = []
         #: The number of waiting records that broken connections have dropped since the last Welcome.
         self._dropped = 0
-        #: The wire numbers of the partitions that the next LetGo message gives up.
-        self._going: list[int] = []
+        #: The aliases of the partitions that the next LetGo message gives up.
+        self._letting_go: list[int] = []
         #: The number of callers that wait for outcomes to become durable.
         self._awaiting = 0
         #: The last Settle had ``may_wait`` set, which allows the broker to delay storing it.
-        self._said_may_wait = False
+        self._sent_may_wait = False
         self._last_settle_at = self._last_heartbeat_at = -math.inf
         self._joined_us = wall_us()
 
@@ -151,7 +151,7 @@ class MemberCore:
 
     @property
     def is_assigned(self) -> bool:
-        """Tell whether this connection has an assignment. Requests name slots, so they must wait for it."""
+        """Tell whether this connection has an assignment. Requests need its aliases, so they wait."""
         return self._kept is None
 
     # -- from the application -----------------------------------------------------------
@@ -188,7 +188,7 @@ class MemberCore:
         """Release a taken record that has an obstacle, unless it is lost already."""
         if obstacle is Obstacle.OVERDUE:
             text = f"group {self.hello.group}: gives back records that have waited here for max_lease"
-            self.decisions.append(Warn(text))
+            self.decisions.append(LogWarning(text))
         if obstacle is not Obstacle.LOST:
             self.nack(record, RELEASE)
 
@@ -303,19 +303,19 @@ class MemberCore:
 
     def follow_writes(self) -> None:
         """Ask for a confirmation that follows the leader's pending writes for this member's partitions."""
-        self.records.settles.ack_nothing(self.records.slots if self.is_assigned else ())
+        self.records.settles.ack_nothing(self.records.aliases if self.is_assigned else ())
         self.decisions.append(Signal.FLUSH_NOW)
 
     def let_go(self, topic: str, partition: int) -> None:
         """Allow the handover of a partition that is being revoked."""
-        if (found := self._records.partitions.get((topic, partition))) is not None and found.slot:
-            self._going.append(found.slot)
+        if (found := self._records.partitions.get((topic, partition))) is not None and found.alias:
+            self._letting_go.append(found.alias)
             self.decisions.append(Signal.FLUSH_NOW)
 
     def release_waiting(self) -> int:
         """Release the records that the application has not begun, and return their number."""
         records = self.records
-        if count := records.release_waiting(records.slots):
+        if count := records.release_waiting(records.aliases):
             self.decisions.append(Signal.FLUSH_SOON)
         if records.settled_before and records.open:
             text = (
@@ -323,7 +323,7 @@ class MemberCore:
                 "before they came, and they were not taken before the end; a smaller prefetch or "
                 "max_in_flight loses fewer"
             )
-            self.decisions.append(Warn(text, repeats=False))
+            self.decisions.append(LogWarning(text, repeats=False))
             records.open = 0
         self.clear_queue()
         return count
@@ -391,20 +391,20 @@ class MemberCore:
         """Yield the pending requests, building each kind only after the one before it has been sent."""
         records = self.records
         settles = records.collect(
-            even_empty=self._awaiting > 0 and self._said_may_wait and records.unconfirmed
+            even_empty=self._awaiting > 0 and self._sent_may_wait and records.unconfirmed
         )
         if settles:
             settles[-1].credits = self.credits.grant(records)
             self._last_settle_at = now
         for message in settles:
-            message.may_wait = self._said_may_wait = not self._awaiting
+            message.may_wait = self._sent_may_wait = not self._awaiting
             yield bus_pb2.SubscribeRequest(settle=message)
-        if self._going:
-            going, self._going = self._going, []
+        if self._letting_go:
+            going, self._letting_go = self._letting_go, []
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=going))
         # A Leave message also pauses delivery, so a leaving member sends a Pause only while it still settles.
         stays = self.phase < (Phase.LEAVING if settles else Phase.WAITS_TO_LEAVE)
-        for pause in self.credits.pauses(tells_changes=stays, shrinks=self.hello.key_runs):
+        for pause in self.credits.pauses(reports_changes=stays, shrinks=self.hello.key_runs):
             yield bus_pb2.SubscribeRequest(pause=pause)
         granted = self.credits.grant(self.records)
         taken, self.credits.taken = self.credits.taken, False
@@ -427,7 +427,7 @@ class MemberCore:
 
     # -- from the broker ---------------------------------------------------------------
 
-    def hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
+    def receive(self, response: bus_pb2.SubscribeResponse) -> str | None:
         """Take a message of the broker, and return its kind.
 
         Raises:
@@ -463,7 +463,7 @@ class MemberCore:
 
     def disconnected(self) -> None:
         """Note that the connection has ended."""
-        self._going, self._kept, self.view.session = [], [], ""
+        self._letting_go, self._kept, self.view.session = [], [], ""
         self.credits.reset()
         self.decisions.append(Signal.PROGRESS)
         if self.records.settled_before:
@@ -511,8 +511,8 @@ class MemberCore:
         self.records.assign(parts, self._kept)
         self.leases.set_timeout(self._lease_timeout())
         if view.definition is not None and 0 < self.leases.timeout < math.inf:
-            told = assignment if assignment.HasField("max_lease_ms") else view.definition
-            view.max_lease_ms = told.max_lease_ms
+            source = assignment if assignment.HasField("max_lease_ms") else view.definition
+            view.max_lease_ms = source.max_lease_ms
         if self._kept is not None:
             self._kept = None
             self._renew_leases()
@@ -552,9 +552,9 @@ class MemberCore:
 
     def _revoke(self, revoking: bus_pb2.Revoking) -> None:
         self._set_ack_interval(0.0)
-        self.records.release_waiting(slots := set(revoking.slots))
-        places = tuple(each.place for slot, each in self._records.slots.items() if slot in slots)
-        self.decisions += Signal.FLUSH_SOON, events.Revoking(places, revoking.within_ms / 1000)
+        self.records.release_waiting(aliases := set(revoking.slots))
+        partition_ids = tuple(each.id for alias, each in self._records.aliases.items() if alias in aliases)
+        self.decisions += Signal.FLUSH_SOON, events.Revoking(partition_ids, revoking.within_ms / 1000)
 
     def _take(self, delivery: bus_pb2.Delivery) -> None:
         self._set_ack_interval(delivery.ack_interval_ms / 1000)
@@ -571,19 +571,19 @@ class MemberCore:
         parts = []
         for stored in delivery.batches[:]:
             self.credits.bytes_came += len(data := stored.batch)
-            partition = records.partitions.get(place := (stored.topic, stored.partition))
+            partition = records.partitions.get(partition_id := (stored.topic, stored.partition))
             parts.append(
-                (place, 0 if partition is None else partition.slot, from_stored(stored, data, source))
+                (partition_id, 0 if partition is None else partition.alias, from_stored(stored, data, source))
             )
         for sparse in delivery.sparse[:]:
             self.credits.bytes_came += len(data := sparse.batch)
-            partition = records.slots.get(sparse.slot)
-            place = ("", 0) if partition is None else partition.place
-            parts.append((place, sparse.slot, from_sparse(place, sparse, data, source)))
+            partition = records.aliases.get(sparse.slot)
+            partition_id = ("", 0) if partition is None else partition.id
+            parts.append((partition_id, sparse.slot, from_sparse(partition_id, sparse, data, source)))
         if self.hello.key_runs and not records.in_order:
             parts.sort(key=lambda part: part[0])  # Brokers assume this order to find a crash's suspects.
-        for _, slot, delivered in parts:
-            self._enqueue(slot, waiting, begun, delivered)
+        for _, alias, delivered in parts:
+            self._enqueue(alias, waiting, begun, delivered)
         if self.phase > Phase.ACTIVE:
             self.end()
         if records.settles.acks:
@@ -591,22 +591,22 @@ class MemberCore:
         if parts:
             self.decisions.append(Signal.ARRIVED)
 
-    def _enqueue(self, slot: int, waiting: Hold, begun: Hold, delivered: Delivered) -> None:
+    def _enqueue(self, alias: int, waiting: Hold, begun: Hold, delivered: Delivered) -> None:
         self.credits.granted = max(0, self.credits.granted - len(delivered.offsets))
         if self._count is not None:
             self._count(delivered.topic, len(delivered.offsets))
         waiting.ticket.append_times.append(delivered.append_times)
-        if (partition := self._records.deliver(slot, waiting, delivered.offsets)) is None:
+        if (partition := self._records.deliver(alias, waiting, delivered.offsets)) is None:
             self.decisions.append(Signal.FLUSH_SOON)
         else:
             self.queue.append((partition, waiting, begun, delivered))
 
     def _confirmed(self, settled: bus_pb2.Settled) -> None:
         self.decisions.append(Signal.PROGRESS)
-        for place, it in self.records.answered(settled):
-            refused = events.AckRefused(*place, it.first_offset, it.last_offset, from_result(it.error))
-            text = f"the outcome of {format_place(*place, it.first_offset)} was refused: {refused.error}"
-            self.decisions += Warn(f"group {self.hello.group}: {plain(text)}"), refused
+        for partition, it in self.records.answered(settled):
+            refused = events.AckRefused(*partition, it.first_offset, it.last_offset, from_result(it.error))
+            text = f"the outcome of {format_place(*partition, it.first_offset)} was refused: {refused.error}"
+            self.decisions += LogWarning(f"group {self.hello.group}: {plain(text)}"), refused
         if settled.number == PROBE or PROBE in settled.also[:]:
             if self._records.open and self.leases.may_have_expired():
                 # Reconnect, because only a Welcome lists the records that this member still holds.

@@ -12,7 +12,7 @@ from holdfast.client.consuming.iterators import Chained
 from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.member_core import Phase
 from holdfast.client.consuming.readers import Readers
-from holdfast.client.consuming.record_states import Obstacle, Standing
+from holdfast.client.consuming.record_states import Obstacle, Validity
 from holdfast.client.consuming.settles import milliseconds
 from holdfast.client.model.handler_errors import MAX_DELAY
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count, check_least
@@ -117,7 +117,7 @@ class Membership:
     @property
     def assignment(self) -> frozenset[tuple[str, int]]:
         """Return the (topic, partition) pairs that are assigned to this member now."""
-        return frozenset(each.place for each in self._core.records.slots.values())
+        return frozenset(each.id for each in self._core.records.aliases.values())
 
     @property
     def by_place(self) -> bool:
@@ -259,17 +259,17 @@ class Membership:
 
     def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Report a failed attempt, so that the record is retried or given up. See ``Record.nack``."""
-        check_said(delay, error)
+        check_outcome(delay, error)
         return self.settle(record, Verdict(Outcome.RETRY, error, delay))
 
     def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Set a record aside without charging an attempt. See ``Record.park``."""
-        check_said(delay, error)
+        check_outcome(delay, error)
         return self.settle(record, Verdict(Outcome.PARK, error, delay))
 
     def reject(self, record: Record, error: str = "") -> Awaitable[None]:
         """Give a record up without further attempts. See ``Record.reject``."""
-        check_said(None, error)
+        check_outcome(None, error)
         return self.settle(record, Verdict(Outcome.REJECT, error))
 
     def release(self, record: Record) -> Awaitable[None]:
@@ -278,7 +278,7 @@ class Membership:
 
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """Extend a record's lease to ``seconds`` from now. See ``Record.extend``."""
-        check_said(seconds, field="seconds")
+        check_outcome(seconds, field="seconds")
         by_ms = milliseconds(seconds) or 0
         return self._after(not self.is_outdated(record) and self._core.records.extend(record, by_ms))
 
@@ -308,10 +308,10 @@ class Membership:
         """Tell whether a record was delivered before the cluster was restored."""
         if self.link.history_changes != self.link.connection.history.changes:
             return True
-        return self._core.records.judge(record)[0] is Standing.BEFORE_RESTORE
+        return self._core.records.judge(record)[0] is Validity.BEFORE_RESTORE
 
     def lease(self, record: Record) -> tuple[int, int] | None:
-        """Return a record's slot and lease for a transaction, or None if this member does not hold it."""
+        """Return a record's partition alias and lease for a transaction, or None if it is not held."""
         return self._core.records.lease(record)
 
     def consumed(self, records: Iterable[Record]) -> None:
@@ -407,7 +407,7 @@ class Membership:
         await self.link.stop()
 
 
-def check_said(seconds: Duration | None, error: str = "", *, field: str = "delay") -> None:
+def check_outcome(seconds: Duration | None, error: str = "", *, field: str = "delay") -> None:
     """Check the duration and the error text of a nack or an extension, so that neither ends the stream.
 
     Raises:

@@ -8,7 +8,7 @@ from holdfast.client.consuming.bookmark_trail import BookmarkTrail
 from holdfast.client.consuming.replayed import Replayed
 from holdfast.client.consuming.resuming import ResumingReplay
 from holdfast.client.model.bookmark import Bookmark
-from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_basis, to_position
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.stored import ReplayMessage
@@ -24,8 +24,8 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         connection: Connection,
         topics: str | Sequence[str],
         *,
-        start: Place,
-        end: Place | None,
+        start: PositionInput,
+        end: PositionInput | None,
         linearizable: bool,
         time_basis: TimeBasis,
         timeout: float,
@@ -80,7 +80,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
     def _take(self, response: ReplayMessage) -> Iterator[Batch]:
         for replayed, count in self._in_order(response):
             batch = replayed.take(count)
-            at = self._progress[replayed.place]
+            at = self._progress[replayed.partition_id]
             if batch is not None and self._trail is not None:
                 batch.bookmark_after = self._trail.within(
                     self._history_id.hex(), (at.topic, at.topic_id, at.partition)

@@ -20,7 +20,7 @@ from enum import Enum, auto
 from holdfast.client.model.verdict import ACK, Verdict
 
 #: The topic and the number of a partition.
-Place = tuple[str, int]
+PartitionId = tuple[str, int]
 
 
 class State(Enum):
@@ -42,7 +42,7 @@ class State(Enum):
     LATE = auto()
 
 
-class Standing(Enum):
+class Validity(Enum):
     """Says whether a delivery of a record still counts, or why it does not."""
 
     VALID = auto()
@@ -94,12 +94,12 @@ class Hold:
 
 
 @dataclass(slots=True, eq=False)
-class Partition:
+class PartitionState:
     """Holds the records of one partition, across connections."""
 
-    place: Place
-    #: The partition's number on this connection, or 0 while it has none.
-    slot: int = 0
+    id: PartitionId
+    #: The number that stands for the partition on this connection (``slot`` on the wire), or 0.
+    alias: int = 0
     fence: int = 0
     #: The state of each record, by offset, in the order of delivery.
     records: dict[int, Hold] = field(default_factory=dict)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from holdfast.client.consuming.replayed import Replayed
 from holdfast.client.consuming.resuming import ResumingReplay
-from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_partitions, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_basis, to_partitions, to_position
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.stored import ReplayMessage, Stored
@@ -25,8 +25,8 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         connection: Connection,
         topic: str,
         *,
-        start: Place,
-        end: Place | None,
+        start: PositionInput,
+        end: PositionInput | None,
         partitions: Collection[int],
         follow: bool,
         linearizable: bool,

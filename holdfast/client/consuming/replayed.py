@@ -19,11 +19,11 @@ class Replayed:
         HoldfastError: the batch does not decode.
     """
 
-    __slots__ = ("_append_times", "_base", "_columns", "_removed", "_window", "next_offset", "place")
+    __slots__ = ("_append_times", "_base", "_columns", "_removed", "_window", "next_offset", "partition_id")
 
     def __init__(self, stored: Stored, first: int, window: TimeWindow | None) -> None:
         facts = stored.facts
-        self.place = facts.topic, facts.partition
+        self.partition_id = facts.topic, facts.partition
         self.next_offset = first
         self._base, self._window = facts.base_offset, window
         self._columns = decode_batch(stored.batch)
@@ -55,11 +55,11 @@ class Replayed:
             return None
         if len(chosen) != count:
             pick = chosen
-        topic, partition = self.place
+        topic, partition = self.partition_id
         return Batch(topic, partition, self._base, self._append_times, self._columns, pick)
 
     def _corrupt(self, what: str) -> CorruptBatchError:
-        topic, partition = self.place
+        topic, partition = self.partition_id
         return CorruptBatchError(
             f"{topic}[{partition}]: {what} of a batch of {self._columns.count} at {self._base}"
         )

@@ -56,7 +56,7 @@ class CaughtUp:
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class SignOfLife:
     """Announces a broker's message, before its batches.
 
     Attributes:
@@ -120,8 +120,8 @@ class ResumingReplay(ABC, Generic[_Request]):
 
     async def batches(
         self, on_missed: Callable[[int], object] | None = None
-    ) -> AsyncGenerator[Batch | CaughtUp | Heard, None]:
-        """Yield the batches, ``Heard`` for each message, and once ``CaughtUp``.
+    ) -> AsyncGenerator[Batch | CaughtUp | SignOfLife, None]:
+        """Yield the batches, ``SignOfLife`` for each message, and once ``CaughtUp``.
 
         Args:
             on_missed: replaces the warning that retention has removed records from the start time on.
@@ -150,7 +150,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                 while response is not None:
                     reconnected = self._begun and not attempt.answered
                     await self._accept(attempt, response, backoff, on_missed or self._warn_of_missed)
-                    yield Heard(reconnected)
+                    yield SignOfLife(reconnected)
                     for batch in self._take(response):
                         yield batch
                     if response.rest.caught_up and not self._caught_up:

@@ -7,7 +7,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
 
-from holdfast.client.consuming.record_states import Partition, Place, Ticket
+from holdfast.client.consuming.record_states import PartitionId, PartitionState, Ticket
 from holdfast.client.model.error_text import traceback_of
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.verdict import ACK, Outcome, PlannedRetry, Verdict
@@ -20,7 +20,7 @@ MAX_NACKS = 1_000
 MAX_ERROR_BYTES = 200
 #: The maximum of acks and offset runs in one message. Brokers accept 16,384 items of all kinds together.
 MAX_ITEMS = 8_192
-_SLOT = attrgetter("slot")
+_ALIAS = attrgetter("alias")
 _NACK_KINDS = {
     Outcome.RETRY: bus_pb2.NACK_KIND_RETRY,
     Outcome.REJECT: bus_pb2.NACK_KIND_REJECT,
@@ -32,8 +32,8 @@ _NACK_KINDS = {
 class Report(NamedTuple):
     """Holds one outcome for records of one delivery and partition."""
 
-    place: Place
-    slot: int
+    partition_id: PartitionId
+    alias: int
     ticket: Ticket
     offsets: list[int]
     verdict: Verdict = ACK
@@ -43,7 +43,7 @@ class Settles:
     """Holds the outcomes that the broker has not confirmed."""
 
     def __init__(self) -> None:
-        #: The acks that are not sent yet, by slot and delivery.
+        #: The acks that are not sent yet, by partition alias and delivery.
         self.acks: dict[tuple[int, Ticket], Report] = {}
         self._nacks: list[Report] = []
         self._releases: list[Report] = []
@@ -68,35 +68,35 @@ class Settles:
         """Return the outcomes that wait to be sent."""
         return chain(self.acks.values(), self._nacks, self._releases)
 
-    def ack(self, partition: Partition, ticket: Ticket, offsets: Iterable[int]) -> None:
+    def ack(self, partition: PartitionState, ticket: Ticket, offsets: Iterable[int]) -> None:
         """Queue acks."""
-        key = partition.slot, ticket
+        key = partition.alias, ticket
         if (report := self.acks.get(key)) is None:
-            report = self.acks[key] = Report(partition.place, partition.slot, ticket, [])
+            report = self.acks[key] = Report(partition.id, partition.alias, ticket, [])
         report.offsets.extend(offsets)
 
-    def ack_nothing(self, slots: Iterable[int]) -> None:
-        """Queue an ack of no record for each slot."""
-        self._empty_acks += slots
+    def ack_nothing(self, aliases: Iterable[int]) -> None:
+        """Queue an ack of no record for each of these partitions."""
+        self._empty_acks += aliases
 
-    def nack(self, partition: Partition, ticket: Ticket, offset: int, nack: Verdict) -> Report:
+    def nack(self, partition: PartitionState, ticket: Ticket, offset: int, nack: Verdict) -> Report:
         """Queue a nack, and return its report."""
-        report = Report(partition.place, partition.slot, ticket, [offset], nack)
+        report = Report(partition.id, partition.alias, ticket, [offset], nack)
         (self._releases if nack.outcome is Outcome.RELEASE else self._nacks).append(report)
         return report
 
-    def extend(self, partition: Partition, ticket: Ticket, offset: int, by_ms: int) -> None:
+    def extend(self, partition: PartitionState, ticket: Ticket, offset: int, by_ms: int) -> None:
         """Queue an extension of a lease."""
-        of = bus_pb2.OffsetRuns(slot=partition.slot, lease=ticket.lease, base=offset, runs=(0, 1))
+        of = bus_pb2.OffsetRuns(slot=partition.alias, lease=ticket.lease, base=offset, runs=(0, 1))
         self._extensions.append(bus_pb2.Extension(of=of, by_ms=by_ms))
 
-    def keep_only(self, slots: set[int]) -> None:
-        """Drop what waits to be sent for other slots."""
-        self.acks = {key: each for key, each in self.acks.items() if each.slot in slots}
-        self._nacks = [each for each in self._nacks if each.slot in slots]
-        self._releases = [each for each in self._releases if each.slot in slots]
-        self._extensions = [each for each in self._extensions if each.of.slot in slots]
-        self._empty_acks = [slot for slot in self._empty_acks if slot in slots]
+    def keep_only(self, aliases: set[int]) -> None:
+        """Drop what waits to be sent for other partitions."""
+        self.acks = {key: each for key, each in self.acks.items() if each.alias in aliases}
+        self._nacks = [each for each in self._nacks if each.alias in aliases]
+        self._releases = [each for each in self._releases if each.alias in aliases]
+        self._extensions = [each for each in self._extensions if each.of.slot in aliases]
+        self._empty_acks = [alias for alias in self._empty_acks if alias in aliases]
 
     def withdraw(self) -> list[tuple[Report, bool]]:
         """Take all outcomes back from a lost connection, the oldest first, and tell which ones were sent."""
@@ -113,12 +113,12 @@ class Settles:
         reports: list[Report] = []
         items = 0
         acks, self.acks = self.acks, {}
-        for whole in sorted(acks.values(), key=_SLOT):
+        for whole in sorted(acks.values(), key=_ALIAS):
             for report, base, runs in _portions(whole):
                 if items + len(runs) // 2 >= MAX_ITEMS:
                     found.append(self._numbered(settle, reports, []))
                     settle, reports, items = bus_pb2.Settle(), [], 0
-                settle.acks.add(slot=report.slot, lease=report.ticket.lease, base=base, runs=runs)
+                settle.acks.add(slot=report.alias, lease=report.ticket.lease, base=base, runs=runs)
                 reports.append(report)
                 items += 1 + len(runs) // 2
         extensions, self._extensions = self._extensions[:MAX_NACKS], self._extensions[MAX_NACKS:]
@@ -126,8 +126,8 @@ class Settles:
             settle.extensions.extend(extensions)
         nacks, self._nacks = self._nacks[:MAX_NACKS], self._nacks[MAX_NACKS:]
         empty, self._empty_acks = self._empty_acks[:MAX_NACKS], self._empty_acks[MAX_NACKS:]
-        for slot in empty:
-            settle.acks.add(slot=slot)
+        for alias in empty:
+            settle.acks.add(slot=alias)
         if reports or nacks or extensions or empty or even_empty:
             found.append(self._numbered(settle, reports, nacks))
         # Releases get their own Settle, which needs no write and is answered at once. With acks in the same
@@ -140,9 +140,9 @@ class Settles:
     def _numbered(self, settle: bus_pb2.Settle, acks: list[Report], nacks: list[Report]) -> bus_pb2.Settle:
         self._number += 1
         settle.number = self._number
-        for _, slot, ticket, (offset,), nack in nacks:
+        for _, alias, ticket, (offset,), nack in nacks:
             settle.nacks.add(
-                slot=slot,
+                slot=alias,
                 lease=ticket.lease,
                 offset=offset,
                 kind=_NACK_KINDS[nack.outcome],

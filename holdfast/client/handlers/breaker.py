@@ -52,7 +52,7 @@ class Breaker:
             raise _invalid("rest", f"must be more than 0 seconds and at most {MAX_REST:.0f}")
 
 
-class State(Enum):
+class CircuitState(Enum):
     """Names the states of a circuit: records flow, none does, or one is on trial."""
 
     CLOSED = "closed"
@@ -68,16 +68,16 @@ class Circuit:
         self._failed: deque[float] = deque(maxlen=settings.failures)
         self._rest = self._retry_rest = settings.rest
         self._until = self._retries_from = 0.0
-        self.state = State.CLOSED
+        self.state = CircuitState.CLOSED
 
     def failed(self, now: float, *, is_retry: bool = False) -> bool:
         """Count a failed record; return True if that opened the breaker.
 
         While it is open only records begun before can end: they say nothing new.
         """
-        if self.state is State.OPEN:
+        if self.state is CircuitState.OPEN:
             return False
-        if self.state is State.HALF_OPEN:
+        if self.state is CircuitState.HALF_OPEN:
             self._retry_rest = doubled(self._retry_rest, MAX_REST)
             if not is_retry:
                 self._rest = doubled(self._rest, MAX_REST)
@@ -92,24 +92,24 @@ class Circuit:
     def succeeded(self) -> bool:
         """Count a handled record; return True if that closed the breaker."""
         self._failed.clear()
-        if self.state is not State.HALF_OPEN:
+        if self.state is not CircuitState.HALF_OPEN:
             return False
-        self.state = State.CLOSED
+        self.state = CircuitState.CLOSED
         self._rest = self._retry_rest = self._settings.rest
         return True
 
     def tick(self, now: float) -> bool:
         """Half-open the breaker once its rest is over; return True if it did so now."""
-        if self.state is not State.OPEN or now < self._until:
+        if self.state is not CircuitState.OPEN or now < self._until:
             return False
-        self.state = State.HALF_OPEN
+        self.state = CircuitState.HALF_OPEN
         return True
 
     def defer_retry(self, now: float) -> bool:
         """Open the breaker again if it is too early to put a retry on trial; return True if it was."""
-        if self.state is not State.HALF_OPEN or now >= self._retries_from:
+        if self.state is not CircuitState.HALF_OPEN or now >= self._retries_from:
             return False
-        self.state = State.OPEN
+        self.state = CircuitState.OPEN
         self._until = min(now + max(self._rest, _MIN_DEFERRAL), self._retries_from)
         return True
 
@@ -119,7 +119,7 @@ class Circuit:
         return self._rest
 
     def _open(self, now: float) -> None:
-        self.state = State.OPEN
+        self.state = CircuitState.OPEN
         self._until, self._retries_from = now + self._rest, now + self._retry_rest
         self._failed.clear()
 

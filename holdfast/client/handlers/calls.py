@@ -16,12 +16,12 @@ from holdfast.client.handlers.timers import Timers
 logger = logging.getLogger(__name__)
 
 _THREADS = 4
-#: ``chain`` finds the current ``Calls`` here, which has to know when a chained function runs in a thread.
+#: ``chain`` finds the current ``SideCalls`` here, which has to know when a chained function runs in a thread.
 _run_chained: ContextVar[Callable[[Callable[[Any], Any], object], Awaitable[None]]] = ContextVar("run")
 
 
 def chain(functions: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any] | None:
-    """Return one function for ``Calls.call`` that calls all of these in turn, even if some fail."""
+    """Return one function for ``SideCalls.call`` that calls all of these in turn, even if some fail."""
     if len(functions) <= 1:
         return next(iter(functions), None)
 
@@ -49,7 +49,7 @@ class SideCall:
         self.task = task
 
 
-class Calls:
+class SideCalls:
     """Calls coroutine functions, and plain ones in threads.
 
     Args:
@@ -89,7 +89,7 @@ class Calls:
             Exception: any error of the function.
         """
         task = asyncio.ensure_future(self._run(function, argument))
-        task.add_done_callback(_heard)
+        task.add_done_callback(_retrieve_exception)
         call = SideCall(task)
         self.under_way[call] = None
         over = asyncio.get_running_loop().create_future()
@@ -164,7 +164,7 @@ def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
         future.set_exception(error if isinstance(error, Exception) else RuntimeError(repr(error)))
 
 
-def _heard(task: asyncio.Task[None]) -> None:
+def _retrieve_exception(task: asyncio.Task[None]) -> None:
     """Retrieve a task's exception, so that asyncio does not log it if nobody awaits the task."""
     if not task.cancelled():
         task.exception()

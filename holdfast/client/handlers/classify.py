@@ -37,9 +37,9 @@ def classify(
     succeed later, then ``fatal``; everything else is tried again. A group of exceptions is tried
     again unless each of them is not to be.
     """
-    said = explicit(error)
-    if said is not None:
-        return said
+    requested = explicit(error)
+    if requested is not None:
+        return requested
     if own is not None:
         ruled = _ruled(error, own)
         if ruled is not None:

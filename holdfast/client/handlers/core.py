@@ -17,10 +17,9 @@ from enum import Enum
 from types import MappingProxyType
 
 from holdfast.client.consuming.deliveries import break_run
-from holdfast.client.consuming.record_states import Obstacle
+from holdfast.client.consuming.record_states import Obstacle, PartitionId
 from holdfast.client.handlers.classify import classify
 from holdfast.client.handlers.flow_control import FlowControl
-from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.job import (
     LOST,
     OPEN,
@@ -118,7 +117,7 @@ class RunnerCore:
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
         #: The prefetch has grown, so surplus records may have to be given back if the handler slows down.
-        self._may_hoard = False
+        self._may_have_surplus = False
         #: At-most-once records cannot be given back, so waiting records are always handled.
         self._keeps = options.settled_before
         self._flow_control = FlowControl(options.breaker)
@@ -165,7 +164,7 @@ class RunnerCore:
     @property
     def watched(self) -> bool:
         """Tell whether a deadline is pending, so that ``tick`` must be called regularly."""
-        if self._working and (self._may_hoard or self._options.timeout is not None):
+        if self._working and (self._may_have_surplus or self._options.timeout is not None):
             return True
         is_going = self._ownership is not None and self._ownership.ends
         return is_going or self._flow_control.resting or self._phase is _STOPPING
@@ -201,7 +200,7 @@ class RunnerCore:
         cores = [core for core in (self, self.beside) if core is not None]
         if (abandoned := sum(core._abandoned for core in cores)) >= self._options.concurrency:
             is_hung = now - max(core._last_abandoned_at for core in cores) >= HUNG_SECONDS
-            reason = f"all its places are taken by calls that timed out and do not end ({abandoned})"
+            reason = f"all its slots are taken by calls that timed out and do not end ({abandoned})"
             return WorkerStatus(WorkerState.STUCK if is_hung else WorkerState.WAITING, reason)
         if self.awaits_leases:
             return WorkerStatus(WorkerState.WAITING, "the leader has not confirmed its leases")
@@ -239,7 +238,7 @@ class RunnerCore:
             job = Job(record, self._queues.queue_id(record), most, now, handler, skip)
             if skip and options.semantics != "exactly_once":  # With exactly_once, only a commit settles.
                 self._settle(job, ACK, out)
-            elif self._ownership is not None and not self._ownership.met(record[:2], out) and self._hooked:
+            elif self._ownership and not self._ownership.accepts(record[:2], out) and self._hooked:
                 # This at-most-once record belongs to a partition that the member has lost meanwhile.
                 self._settle(job, RELEASE, out)
             else:
@@ -247,7 +246,7 @@ class RunnerCore:
                 self._suspect = job if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else None
                 if options.max_wait and getattr(record[SUBSCRIPTION_FIELD], "has_backlog", False):
                     self._queues.hurry()
-        self._may_hoard = self._prefetch is not None and self._capacity > self._prefetch.least
+        self._may_have_surplus = self._prefetch is not None and self._capacity > self._prefetch.least
         self._fill(now, out)
         # If the breaker's trial record was skipped, ask for another record.
         self._steer(out, again=self._flow_control.tries and not self._queues.waiting)
@@ -298,7 +297,7 @@ class RunnerCore:
                 self._abandon(call, now, out)
             else:
                 self._cancel(call, CallState.TIMED_OUT, now, out)
-        if self._prefetch is not None and self._may_hoard and self._working:
+        if self._prefetch is not None and self._may_have_surplus and self._working:
             self._give_back_surplus(self._prefetch, now, out)
         if self._flow_control.tick(now, out):
             self._steer(out)
@@ -355,16 +354,16 @@ class RunnerCore:
             self._steer(out, again=True)
         return out
 
-    def assigned(self, fences: Mapping[Partition, int]) -> list[Decision]:
+    def assigned(self, fences: Mapping[PartitionId, int]) -> list[Decision]:
         """Take a new assignment: this member's partitions, each with its fence."""
         out: list[Decision] = []
         taken_away = [] if self._ownership is None else self._ownership.assigned(fences, out)
-        for place in taken_away if self._hooked else ():
+        for partition_id in taken_away if self._hooked else ():
             # Only at-most-once records can still be queued here. All others were already reported as lost.
-            self._release(self._queues.remove_partition(place), out)
+            self._release(self._queues.remove_partition(partition_id), out)
         return out
 
-    def opened(self, partitions: Iterable[Partition], now: float) -> list[Decision]:
+    def opened(self, partitions: Iterable[PartitionId], now: float) -> list[Decision]:
         """Begin the waiting records of partitions whose ``on_assigned`` has returned."""
         if self._ownership is not None:
             self._ownership.opened(partitions)
@@ -377,19 +376,19 @@ class RunnerCore:
             within: the seconds after which the partition moves even if calls still run.
         """
         out: list[Decision] = []
-        place = topic, partition
+        partition_id = topic, partition
         for job in self._jobs_at_work():
-            if job.state is OPEN and job.record[:2] == place:
+            if job.state is OPEN and job.record[:2] == partition_id:
                 job.state = JobState.LEAVING
-        if not self._keeps and (waiting := self._queues.remove_partition(place)):
+        if not self._keeps and (waiting := self._queues.remove_partition(partition_id)):
             self._release(waiting, out)
             self._steer(out, again=True)
         if self._ownership is not None:
-            self._ownership.revoked(place, now + within)
+            self._ownership.revoked(partition_id, now + within)
             self._part(self._ownership, now, out)
         return out
 
-    def parted(self, partition: Partition) -> bool:
+    def parted(self, partition: PartitionId) -> bool:
         """Note that a partition's ``on_revoked`` has ended; return whether the partition may move."""
         return self._ownership is None or self._ownership.parted(partition)
 
@@ -471,14 +470,14 @@ class RunnerCore:
 
     def _part(self, ownership: PartitionOwnership, now: float, out: list[Decision]) -> None:
         """Let go of the revoked partitions that are idle or overdue."""
-        gone = ownership.part(self._busy_places, now, out)
+        gone = ownership.part(self._busy_partitions, now, out)
         # A record that came after the revocation shows that its partition stays, and needs ``on_assigned``.
-        for place in () if self._keeps else gone:
-            for job in sorted(self._queues.remove_partition(place), key=lambda job: job.record.offset):
-                ownership.met(place, out)
+        for partition_id in () if self._keeps else gone:
+            for job in sorted(self._queues.remove_partition(partition_id), key=lambda job: job.record.offset):
+                ownership.accepts(partition_id, out)
                 self._queues.add(job)
 
-    def _busy_places(self) -> set[Partition]:
+    def _busy_partitions(self) -> set[PartitionId]:
         """Return the partitions with running calls, or with waiting records that cannot be released."""
         return {job.record[:2] for job in (*self._jobs_at_work(), *(self._queues if self._keeps else ()))}
 
@@ -623,7 +622,7 @@ class RunnerCore:
             return text
         slots = self._options.concurrency
         full = "; nothing more is begun until one ends" if self._abandoned >= slots else ""
-        return f"{text}, and its place stays taken ({self._abandoned} of {slots}){full}"
+        return f"{text}, and its slot stays taken ({self._abandoned} of {slots}){full}"
 
     # -- the flow of records -----------------------------------------------------------
 
@@ -656,4 +655,4 @@ class RunnerCore:
             if surplus := self._queues.trim(keep, max(2, prefetch.size // self._options.at_once)):
                 prefetch.give_backs_left -= 1
                 self._release(surplus, out)
-        self._may_hoard = prefetch.size > prefetch.least
+        self._may_have_surplus = prefetch.size > prefetch.least

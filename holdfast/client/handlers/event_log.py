@@ -34,7 +34,7 @@ class EventLog:
         self._outages = LogLimit()
         self._stopped: dict[tuple[str, int], float] = {}
 
-    def hear(self, event: SubscriptionEvent) -> None:
+    def on_event(self, event: SubscriptionEvent) -> None:
         """Log an event, unless it repeats a recent one."""
         if isinstance(event, Paused):
             self._pause(event)
@@ -58,9 +58,9 @@ class EventLog:
             logger.warning("group %s: %s", self._group, text, extra=self._fields)
 
     def _pause(self, event: Paused) -> None:
-        place, now = (event.topic, event.partition), self._time()
+        partition_id, now = (event.topic, event.partition), self._time()
         why = pause_advice(self._group, event.topic, event.partition, event.offset, event.reason)
-        if event.paused and why is not None and now >= self._stopped.get(place, now):
-            self._stopped[place] = now + _SILENCE_SECONDS
+        if event.paused and why is not None and now >= self._stopped.get(partition_id, now):
+            self._stopped[partition_id] = now + _SILENCE_SECONDS
             where = {"topic": event.topic, "partition": event.partition, "offset": event.offset}
             logger.warning("group %s: %s", self._group, why, extra=self._fields | where)

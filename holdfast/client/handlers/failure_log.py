@@ -47,7 +47,7 @@ class FailureLog:
 
     def warn(self, text: str, records: Sequence[Record], call: Call | None) -> None:
         """Log a warning of the runner's core, in the context of ``call``."""
-        self._say(logging.WARNING, call, records, "%s", text)
+        self._write(logging.WARNING, call, records, "%s", text)
 
     def halved(self, call: Call, error: BaseException) -> None:
         """Log that a batch failed and is retried in halves."""
@@ -57,7 +57,7 @@ class FailureLog:
         )
         timeout = call.options(self._options).timeout
         why = f"not done within {timeout:g} s" if call.state is CallState.TIMED_OUT else describe(error)
-        self._say(logging.WARNING, call, _records(call), text, len(call.batch), call.place, why)
+        self._write(logging.WARNING, call, _records(call), text, len(call.batch), call.place, why)
 
     def unfit(self, call: Call, job: Job, error: BaseException) -> None:
         """Log that a record's value does not decode into the handler's type."""
@@ -67,8 +67,8 @@ class FailureLog:
         if record.key and not record.value:
             fate += ", unless the group skips it as a deletion"
             is_final = False
-        say = partial(
-            self._say,
+        log = partial(
+            self._write,
             logging.ERROR if is_final else logging.WARNING,
             call,
             [record],
@@ -78,9 +78,9 @@ class FailureLog:
         )
         if tags := self._unknown.describe(record):
             text = '%s has no handler for %s, and %s; on_unknown_type="skip" skips such records'
-            say(text, job.place, tags, fate)
+            log(text, job.place, tags, fate)
         else:
-            say("%s does not parse, and %s: %s", job.place, fate, error)
+            log("%s does not parse, and %s: %s", job.place, fate, error)
 
     def failed(self, call: Call, error: BaseException, apart: Container[Job] = ()) -> None:
         """Log the exception of a call and the outcome of its record.
@@ -95,30 +95,30 @@ class FailureLog:
         records = [each[0] for each in ours or settled]
         is_final = self._is_final(record, verdict, error)
 
-        def say(level: int, text: str, *facts: object, trace: bool = False) -> None:
+        def log(level: int, text: str, *facts: object, trace: bool = False) -> None:
             level, traceback = logging.ERROR if is_final else level, error if trace or is_final else None
-            self._say(level, call, records, text, call.place, *facts, verdict=verdict, traceback=traceback)
+            self._write(level, call, records, text, call.place, *facts, verdict=verdict, traceback=traceback)
 
         if verdict is None:
-            say(logging.INFO, "%s was taken away meanwhile: what became of it here does not count")
+            log(logging.INFO, "%s was taken away meanwhile: what became of it here does not count")
             return
         fate = self._fate(record, verdict)
         if isinstance(error, CommitFailed):
-            say(logging.WARNING, "the transaction of %s failed; it %s: %s", fate, error)
+            log(logging.WARNING, "the transaction of %s failed; it %s: %s", fate, error)
         elif isinstance(error, RecordTaken):
-            say(logging.INFO, "%s is settled, or another member's: nothing was committed: %s", error)
+            log(logging.INFO, "%s is settled, or another member's: nothing was committed: %s", error)
         elif self._options.settled_before:
-            say(logging.ERROR, "%s failed")  # The core logs the loss of an at-most-once record.
+            log(logging.ERROR, "%s failed")  # The core logs the loss of an at-most-once record.
         elif explicit(error) is not None:
-            say(logging.INFO, "%s %s, as the handler asked: %s", fate, verdict.error)
+            log(logging.INFO, "%s %s, as the handler asked: %s", fate, verdict.error)
         elif call.state is CallState.STOPPED:
-            say(logging.INFO, "%s was not done within the grace, and %s", fate)
+            log(logging.INFO, "%s was not done within the grace, and %s", fate)
         elif call.given_up and isinstance(error, asyncio.CancelledError | TimeoutError):
             timeout = call.options(self._options).timeout
-            say(logging.WARNING, "%s was not done within %g s, and %s", timeout, fate)
+            log(logging.WARNING, "%s was not done within %g s, and %s", timeout, fate)
         else:
             level = logging.INFO if verdict.outcome is Outcome.RELEASE else logging.WARNING
-            say(level, "%s failed, and %s", fate, trace=True)
+            log(level, "%s failed, and %s", fate, trace=True)
 
     def abandoned(self, call: Call) -> None:
         """Log the final failure of a call that has outlived its timeout, and so has raised nothing."""
@@ -129,9 +129,9 @@ class FailureLog:
     def ended_late(self, call: Call) -> None:
         """Log that an abandoned call has ended."""
         text = "the call for %s, which was abandoned, has ended: its slot is free again"
-        self._say(logging.WARNING, call, _records(call), text, call.place)
+        self._write(logging.WARNING, call, _records(call), text, call.place)
 
-    def _say(
+    def _write(
         self,
         level: int,
         call: Call | None,

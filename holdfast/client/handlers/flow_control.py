@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from holdfast.client.handlers.breaker import Breaker, Circuit, State
+from holdfast.client.handlers.breaker import Breaker, Circuit, CircuitState
 from holdfast.client.handlers.job import Call, Decision, Pause, Resume, Warn
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome
@@ -49,16 +49,16 @@ class FlowControl:
     @property
     def resting(self) -> bool:
         """Tell whether the breaker is open; ``tick`` will half-open it."""
-        return self._circuit is not None and self._circuit.state is State.OPEN
+        return self._circuit is not None and self._circuit.state is CircuitState.OPEN
 
     @property
     def begins(self) -> bool:
         """Tell whether waiting records may be begun."""
-        return self._trial is None or self._circuit is None or self._circuit.state is State.CLOSED
+        return self._trial is None or self._circuit is None or self._circuit.state is CircuitState.CLOSED
 
     def begun(self, call: Call) -> None:
         """Note the start of a call; it is the trial if the breaker is half-open."""
-        if self._circuit is not None and self._circuit.state is State.HALF_OPEN:
+        if self._circuit is not None and self._circuit.state is CircuitState.HALF_OPEN:
             self._trial = call
 
     def defer_retry(self, now: float) -> bool:
@@ -87,7 +87,7 @@ class FlowControl:
         Calls that began before the breaker opened are ignored, because they say nothing about a recovery.
         """
         circuit = self._circuit
-        if circuit is None or (circuit.state is State.HALF_OPEN and not trial):
+        if circuit is None or (circuit.state is CircuitState.HALF_OPEN and not trial):
             return False
         if outcome is Outcome.ACK:
             self._handled[record.topic, record.partition] = record.offset
@@ -109,9 +109,9 @@ class FlowControl:
 
     def _is_bad(self, record: Record) -> bool:
         """Tell whether the record is at fault, not an outage: a later record succeeded since it failed."""
-        place = record.topic, record.partition
-        is_passed = record.attempt > 1 and record.offset < self._handled.get(place, 0)
-        return is_passed and (*place, record.offset) not in self._newly_failed
+        partition_id = record.topic, record.partition
+        is_passed = record.attempt > 1 and record.offset < self._handled.get(partition_id, 0)
+        return is_passed and (*partition_id, record.offset) not in self._newly_failed
 
     def tick(self, now: float, out: list[Decision]) -> bool:
         """Half-open the breaker once its pause is over; return True if it did so now."""
@@ -131,7 +131,7 @@ class FlowControl:
         limit: int | None = None
         if shut or self.resting:
             limit = _NOTHING
-        elif self._circuit is not None and self._circuit.state is State.HALF_OPEN:
+        elif self._circuit is not None and self._circuit.state is CircuitState.HALF_OPEN:
             limit = _ONE
         if limit != self._limit or (again and limit == _ONE):
             out.append(Pause(self.resting) if limit == _NOTHING else Resume(limit))

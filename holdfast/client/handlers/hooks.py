@@ -12,17 +12,16 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any, TypeAlias
 
-from holdfast.client.handlers.calls import Calls, set_result
+from holdfast.client.consuming.record_states import PartitionId
+from holdfast.client.handlers.calls import SideCalls, set_result
 from holdfast.client.handlers.timers import Timers
 from holdfast.common.backoff import doubled
 
 logger = logging.getLogger(__name__)
 
-#: The topic and the number of a partition.
-Partition: TypeAlias = tuple[str, int]
 
 #: A hook receives partitions. If it is not a coroutine function, it runs in a thread.
-Hook: TypeAlias = Callable[[list[Partition]], Awaitable[None] | None]
+Hook: TypeAlias = Callable[[list[PartitionId]], Awaitable[None] | None]
 
 #: The first and the longest pause in seconds before a failed ``on_assigned`` is retried. The pause doubles.
 _PAUSE, _LONGEST_PAUSE = 1.0, 30.0
@@ -57,11 +56,11 @@ class Hooks:
         *,
         name: str,
         timeout: float | None,
-        calls: Calls,
+        calls: SideCalls,
         timers: Timers,
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
-        opened: Callable[[Sequence[Partition]], None],
-        let_go: Callable[[Partition], None],
+        opened: Callable[[Sequence[PartitionId]], None],
+        let_go: Callable[[PartitionId], None],
     ) -> None:
         self._on_assigned = assigned
         self._on_revoked = revoked
@@ -73,12 +72,12 @@ class Hooks:
         self._opened = opened
         self._let_go = let_go
         #: The latest hook task of each partition.
-        self._last: dict[Partition, asyncio.Task[None]] = {}
+        self._last: dict[PartitionId, asyncio.Task[None]] = {}
         #: Maps each new partition to those partitions of its ``on_assigned`` call that are not revoked yet.
-        self._coming: dict[Partition, set[Partition]] = {}
+        self._coming: dict[PartitionId, set[PartitionId]] = {}
         self._assigning: dict[asyncio.Task[None], None] = {}
         #: The partitions whose ``on_assigned`` has succeeded.
-        self._here: set[Partition] = set()
+        self._here: set[PartitionId] = set()
         #: The tasks that are calling ``on_assigned`` now.
         self._asking: set[asyncio.Task[None]] = set()
         #: Resolving this future cancels the running calls of ``on_assigned``.
@@ -87,7 +86,7 @@ class Hooks:
         self._leaving = False
         self.stalled: set[asyncio.Task[None]] = set()
 
-    def assigned(self, partitions: Sequence[Partition]) -> None:
+    def assigned(self, partitions: Sequence[PartitionId]) -> None:
         """Call ``on_assigned`` for new partitions, then open them."""
         if self._leaving:
             return
@@ -98,7 +97,7 @@ class Hooks:
         task.add_done_callback(self._assigning.pop)
         task.add_done_callback(self.stalled.discard)
 
-    def revoked(self, partition: Partition, until: float | None) -> None:
+    def revoked(self, partition: PartitionId, until: float | None) -> None:
         """Call ``on_revoked`` for a partition, then let it go.
 
         Args:
@@ -109,7 +108,7 @@ class Hooks:
         self._coming.pop(partition, set()).discard(partition)
         self._begin(self._hand_over(partition, until, self._before([partition])), [partition])
 
-    def let_go(self, partition: Partition) -> None:
+    def let_go(self, partition: PartitionId) -> None:
         """Release a partition to its next owner, once ``on_revoked`` has ended or its time is over."""
         self._let_go(partition)
 
@@ -136,10 +135,12 @@ class Hooks:
 
     # -- running each partition's hooks in order ----------------------------------------
 
-    def _before(self, partitions: Iterable[Partition]) -> set[asyncio.Task[None]]:
+    def _before(self, partitions: Iterable[PartitionId]) -> set[asyncio.Task[None]]:
         return {self._last[each] for each in partitions if each in self._last}
 
-    def _begin(self, work: Coroutine[Any, Any, None], partitions: Iterable[Partition]) -> asyncio.Task[None]:
+    def _begin(
+        self, work: Coroutine[Any, Any, None], partitions: Iterable[PartitionId]
+    ) -> asyncio.Task[None]:
         task = self._spawn(work)
         for each in partitions:
             self._last[each] = task
@@ -152,15 +153,15 @@ class Hooks:
         return task
 
     async def _assign(
-        self, partitions: Sequence[Partition], coming: set[Partition], before: set[asyncio.Task[None]]
+        self, partitions: Sequence[PartitionId], coming: set[PartitionId], before: set[asyncio.Task[None]]
     ) -> None:
         if before:
             await asyncio.wait(before)
         pause = _PAUSE
         while coming:
-            told = sorted(coming)
-            if self._on_assigned is None or await self._tried(self._on_assigned, told, pause):
-                self._here.update(told)
+            assigned = sorted(coming)
+            if self._on_assigned is None or await self._tried(self._on_assigned, assigned, pause):
+                self._here.update(assigned)
                 break
             if self._leaving:
                 break
@@ -175,7 +176,7 @@ class Hooks:
             self._opened(partitions)
 
     async def _hand_over(
-        self, partition: Partition, until: float | None, before: set[asyncio.Task[None]]
+        self, partition: PartitionId, until: float | None, before: set[asyncio.Task[None]]
     ) -> None:
         by = self._timers.time() + _AFTERWARDS if until is None else until
         await self._wait(before, by)
@@ -191,12 +192,12 @@ class Hooks:
             self.let_go(partition)
 
     async def _all_go(
-        self, partitions: list[Partition], until: float, before: set[asyncio.Task[None]]
+        self, partitions: list[PartitionId], until: float, before: set[asyncio.Task[None]]
     ) -> None:
         await self._wait(before, until)
         await self._revoke(partitions, until)
 
-    async def _revoke(self, partitions: list[Partition], until: float) -> None:
+    async def _revoke(self, partitions: list[PartitionId], until: float) -> None:
         here = [each for each in partitions if each in self._here]
         self._here.difference_update(here)
         if self._on_revoked is None or not here:
@@ -227,15 +228,15 @@ class Hooks:
         finally:
             timer.cancel()
 
-    async def _tried(self, hook: Hook, partitions: list[Partition], pause: float) -> bool:
-        places = _text(partitions)
+    async def _tried(self, hook: Hook, partitions: list[PartitionId], pause: float) -> bool:
+        names = _text(partitions)
         task = asyncio.current_task()
         assert task is not None
 
         def note_slow() -> None:
             self.stalled.add(task)
             text = "%s: on_assigned has been running for %g s; records of %s wait for it"
-            logger.warning(text, self._name, _LONG, places)
+            logger.warning(text, self._name, _LONG, names)
 
         slow = self._timers.call_later(_LONG, note_slow)
         self._asking.add(task)
@@ -248,7 +249,7 @@ class Hooks:
                 return False
             self.stalled.add(task)
             text = "%s: on_assigned failed for %s: it is called again in %g s, and their records wait"
-            logger.warning(text, self._name, places, pause, exc_info=error)
+            logger.warning(text, self._name, names, pause, exc_info=error)
             return False
         finally:
             slow.cancel()
@@ -256,5 +257,5 @@ class Hooks:
         return True
 
 
-def _text(partitions: Iterable[Partition]) -> str:
+def _text(partitions: Iterable[PartitionId]) -> str:
     return ", ".join(f"{topic}[{partition}]" for topic, partition in partitions)

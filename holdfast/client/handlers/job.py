@@ -15,8 +15,7 @@ from contextvars import Context
 from enum import Enum, auto
 from typing import Any, NamedTuple, TypeAlias
 
-from holdfast.client.consuming.record_states import Obstacle
-from holdfast.client.handlers.hooks import Partition
+from holdfast.client.consuming.record_states import Obstacle, PartitionId
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
@@ -185,13 +184,13 @@ class Resize(NamedTuple):
 class Assign(NamedTuple):
     """Announces new partitions; their records wait until ``on_assigned`` has returned."""
 
-    partitions: tuple[Partition, ...]
+    partitions: tuple[PartitionId, ...]
 
 
 class Revoke(NamedTuple):
     """Tells the runner to let go of a partition that is idle, overdue or already gone."""
 
-    partition: Partition
+    partition: PartitionId
     #: The monotonic time at which the partition moves even if the hook still runs. None: it has moved.
     until: float | None
 

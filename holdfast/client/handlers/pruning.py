@@ -8,17 +8,17 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, NoReturn, TypeAlias
 
-from holdfast.client.handlers.calls import Calls
+from holdfast.client.consuming.record_states import PartitionId
+from holdfast.client.handlers.calls import SideCalls
 from holdfast.client.handlers.context import Context
-from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.timers import Timer, Timers
 from holdfast.errors import FailedPreconditionError
 
 logger = logging.getLogger(__name__)
 
 #: A ``prune`` receives the group's durable offsets. If it is not a coroutine function, it runs in a thread.
-Prune: TypeAlias = Callable[[dict[Partition, int]], Any]
-PruneWithContext: TypeAlias = Callable[[dict[Partition, int], Context[Any]], Any]
+Prune: TypeAlias = Callable[[dict[PartitionId, int]], Any]
+PruneWithContext: TypeAlias = Callable[[dict[PartitionId, int], Context[Any]], Any]
 
 #: The first call comes within this many seconds, so that a program that restarts often still prunes.
 _FIRST = 60.0
@@ -34,7 +34,7 @@ class _NoRecord:
         raise FailedPreconditionError("the context of prune has a group and a state, but no record")
 
 
-class _Offsets(dict[Partition, int]):
+class _Offsets(dict[PartitionId, int]):
     """Carries the context with the offsets, because the hooks of a member are chained with one argument."""
 
     context: Context[Any]
@@ -81,10 +81,10 @@ class Pruning:
         name: str,
         group: str,
         state: Callable[[], object],
-        calls: Calls,
+        calls: SideCalls,
         timers: Timers,
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
-        committed: Callable[[], Mapping[Partition, int]],
+        committed: Callable[[], Mapping[PartitionId, int]],
     ) -> None:
         self._prune = prune
         self._every = every

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby, islice
 from operator import attrgetter
 
-from holdfast.client.handlers.hooks import Partition
+from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.handlers.job import Job, QueueId
 from holdfast.client.model.types import Record
 
@@ -33,7 +33,7 @@ class JobQueues:
         #: The jobs that are first in their queues, and wait only for a slot.
         self._ready: deque[Job] = deque()
         #: The jobs that are held back until their partition is opened.
-        self._closed: dict[Partition, list[Job]] = {}
+        self._closed: dict[PartitionId, list[Job]] = {}
         self.waiting = self._added = self._hurried = 0
 
     def queue_id(self, record: Record) -> QueueId:
@@ -192,9 +192,9 @@ class JobQueues:
         self.waiting = 0
         return gone
 
-    def remove_partition(self, place: Partition) -> list[Job]:
+    def remove_partition(self, partition: PartitionId) -> list[Job]:
         """Remove and return the jobs of a partition."""
-        return self.remove(lambda job: job.record[:2] == place, place if self.by_partition else None)
+        return self.remove(lambda job: job.record[:2] == partition, partition if self.by_partition else None)
 
     def remove(self, meant: Callable[[Job], bool], queue_id: QueueId | None) -> list[Job]:
         """Remove and return the matching jobs of one queue, or of all queues if ``queue_id`` is None."""

@@ -15,10 +15,11 @@ from typing import Any
 from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.handlers.calls import Calls
+from holdfast.client.consuming.record_states import PartitionId
+from holdfast.client.handlers.calls import SideCalls
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.failure_log import FailureLog
-from holdfast.client.handlers.hooks import LEAST, Hooks, Partition
+from holdfast.client.handlers.hooks import LEAST, Hooks
 from holdfast.client.handlers.invoking import Apart, Invoking, OpenTransaction
 from holdfast.client.handlers.job import (
     Assign,
@@ -149,7 +150,7 @@ class Runner:
         self._solo: Solo = Solo(process, self._core, member, self._timers, self._do, self._spawn)
         self._lease_warnings = LogLimit(1)
         self._side_tasks: set[asyncio.Task[None]] = set()
-        self._calls = Calls(handler.name, self._timers)
+        self._calls = SideCalls(handler.name, self._timers)
         self._hooks = Hooks(
             handler.options.on_assigned,
             handler.options.on_revoked,
@@ -294,7 +295,7 @@ class Runner:
         """Say whether a call may give up its slot while it waits for its commit."""
         self._core.commits_free_slots = free_slots
 
-    def hear(self, event: SubscriptionEvent) -> None:
+    def on_event(self, event: SubscriptionEvent) -> None:
         """Act on an event of the member."""
         match event:
             case Lost():
@@ -303,8 +304,8 @@ class Runner:
                 self._do(self._core.assigned(event.fences))
             case Revoking():
                 self._take_settled()
-                for place in event.partitions:
-                    self._do(self._core.revoke(*place, self._timers.time(), event.within))
+                for partition_id in event.partitions:
+                    self._do(self._core.revoke(*partition_id, self._timers.time(), event.within))
             case Welcomed() | Disconnected():
                 self.joined = isinstance(event, Welcomed)
                 if self._member.definition is not None:
@@ -323,10 +324,10 @@ class Runner:
         self._beside, self._core.beside = replay, None if replay is None else replay._core
         self._do(self._core.fill(self._timers.time()))
 
-    def _opened(self, partitions: Sequence[Partition]) -> None:
+    def _opened(self, partitions: Sequence[PartitionId]) -> None:
         self._do(self._core.opened(partitions, self._timers.time()))
 
-    def _let_go(self, partition: Partition) -> None:
+    def _let_go(self, partition: PartitionId) -> None:
         if self._core.parted(partition):
             self._member.let_go(*partition)
 

@@ -52,7 +52,7 @@ _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
 
 class Values(NamedTuple):
-    """Holds the possible arguments of a handler, indexed by PAYLOAD, RECORD and the other places.
+    """Holds the possible arguments of a handler, indexed by PAYLOAD, RECORD and the other roles.
 
     Attributes:
         payload: the decoded value, or a list of values for a batch.
@@ -70,7 +70,7 @@ class Signature(NamedTuple):
     """Describes how a handler is called.
 
     Attributes:
-        positional: places in ``Values``, one per positional argument.
+        positional: indexes into ``Values``, one per positional argument.
         keyword: the same, by the names of parameters that are named in the call.
         payload: the annotated type of one payload, even in a batch. It is None if there is no annotation,
             or no payload.
@@ -88,10 +88,10 @@ class Signature(NamedTuple):
 
     def call(self, function: Callable[..., Any], values: Values) -> Any:
         """Call the handler with the arguments that it takes."""
-        positional = [values[place] for place in self.positional]
+        positional = [values[role] for role in self.positional]
         if not self.keyword:
             return function(*positional)
-        return function(*positional, **{name: values[place] for name, place in self.keyword.items()})
+        return function(*positional, **{name: values[role] for name, role in self.keyword.items()})
 
 
 def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bool = False) -> Signature:
@@ -129,24 +129,24 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
     names: dict[int, str] = {}
     is_async = inspect.iscoroutinefunction(called)
     for parameter in parameters:
-        place = _place(function, parameter, hints.get(parameter.name), batch=batch)
+        role = _role(function, parameter, hints.get(parameter.name), batch=batch)
         may_be_payload = payload_given and PAYLOAD not in names
-        if place == PAYLOAD and (kind := _client_kind(hints.get(parameter.name), may_be_payload)):
+        if role == PAYLOAD and (kind := _client_kind(hints.get(parameter.name), may_be_payload)):
             if is_async != (kind == "Client"):
                 raise _wrong(function, "an async handler takes a Client, and a plain one takes a SyncClient")
-            place = CLIENT
-        if place is None:
+            role = CLIENT
+        if role is None:
             continue
-        if place not in names:
-            names[place] = parameter.name
-        elif place == PAYLOAD:
+        if role not in names:
+            names[role] = parameter.name
+        elif role == PAYLOAD:
             raise _wrong(
                 function,
-                f"{names[place]!r} and {parameter.name!r} could both be the payload: annotate the others as "
+                f"{names[role]!r} and {parameter.name!r} could both be the payload: annotate the others as "
                 "Record, Context, Transaction or Client, or give them defaults",
             )
         else:
-            raise _wrong(function, f"{parameter.name!r} asks for the {_TEXT[place]} a second time")
+            raise _wrong(function, f"{parameter.name!r} asks for the {_TEXT[role]} a second time")
     if PAYLOAD not in names and RECORD not in names:
         raise _wrong(function, f"a handler takes {_TAKES[batch]}")
     payload = hints.get(names[PAYLOAD]) if PAYLOAD in names else None
@@ -158,7 +158,7 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
             f"the annotation {payload!r} of {names[PAYLOAD]!r} is not known where the handler is defined: "
             "define the type in the module, or give payload=",
         )
-    positional, keyword = _plan(parameters, {name: place for place, name in names.items()})
+    positional, keyword = _plan(parameters, {name: role for role, name in names.items()})
     return Signature(positional, keyword, payload, is_async)
 
 
@@ -173,7 +173,7 @@ def _client_kind(hint: Any, may_be_payload: bool) -> str | None:
     return None
 
 
-def _place(function: object, parameter: inspect.Parameter, hint: Any, *, batch: bool) -> int | None:
+def _role(function: object, parameter: inspect.Parameter, hint: Any, *, batch: bool) -> int | None:
     """Return the index in ``Values`` of a parameter's argument; None if it keeps its default."""
     if parameter.kind in _VARIADIC:
         raise _wrong(function, f"*{parameter.name} would be given nothing: name what the handler takes")
@@ -192,15 +192,15 @@ def _place(function: object, parameter: inspect.Parameter, hint: Any, *, batch: 
         return TRANSACTION
     if hint is None:
         named = "record" if batch and parameter.name == "records" else parameter.name
-        place = _BY_NAME.get(named)
+        role = _BY_NAME.get(named)
     elif isinstance(hint, str):
         written = hint.removeprefix("list[").removesuffix("]") if batch else hint
-        place = _BY_WRITTEN.get(written.partition("[")[0].rpartition(".")[2])
+        role = _BY_WRITTEN.get(written.partition("[")[0].rpartition(".")[2])
     else:
-        place = None
-    if place is None and parameter.default is inspect.Parameter.empty:
+        role = None
+    if role is None and parameter.default is inspect.Parameter.empty:
         return PAYLOAD
-    return place
+    return role
 
 
 def _is_list(hint: Any) -> bool:
@@ -222,18 +222,18 @@ def _shown(hint: Any) -> str:
 
 
 def _plan(
-    parameters: Iterable[inspect.Parameter], places: dict[str, int]
+    parameters: Iterable[inspect.Parameter], roles: dict[str, int]
 ) -> tuple[tuple[int, ...], dict[str, int]]:
     positional: list[int] = []
     keyword: dict[str, int] = {}
     by_name = False
     for parameter in parameters:
-        if parameter.name not in places:
+        if parameter.name not in roles:
             by_name = True  # After a skipped parameter, later ones must be passed by keyword.
         elif by_name or parameter.kind is inspect.Parameter.KEYWORD_ONLY:
-            keyword[parameter.name] = places[parameter.name]
+            keyword[parameter.name] = roles[parameter.name]
         else:
-            positional.append(places[parameter.name])
+            positional.append(roles[parameter.name])
     return tuple(positional), keyword
 
 

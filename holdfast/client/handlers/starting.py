@@ -118,10 +118,10 @@ class Starter:
             join_once=partial(self._join_once, options.group),
         )
 
-        def heard(event: SubscriptionEvent) -> None:
+        def on_event(event: SubscriptionEvent) -> None:
             if isinstance(event, Disconnected) and event.error.metadata.get("cause") == "fork":
                 return  # The member is back in a moment, so neither the log nor the probes report a fault.
-            event_log.hear(event)
+            event_log.on_event(event)
             if isinstance(event, Welcomed) and replay is None and (has := member.definition) is not None:
                 for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):
                     event_log.warn_once(note)
@@ -131,7 +131,7 @@ class Starter:
                     runner.in_background(self._log_creation(options.group))
             if isinstance(event, Welcomed) and options.semantics == "exactly_once" and not options.is_serial:
                 runner.in_background(self._free_slots(runner))
-            runner.hear(event)
+            runner.on_event(event)
 
         async def recover(
             brokers: Connection, error: HoldfastError
@@ -163,7 +163,7 @@ class Starter:
             announces_suspects=True,
             is_only_handler=len(beside) <= 1 and not process.runners,
             must_exist=True,
-            on_event=heard,
+            on_event=on_event,
             on_refusal=recover if replay is None else None,
         )
         if replay is None:

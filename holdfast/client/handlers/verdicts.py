@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import asyncio
 
+from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.handlers.classify import classify, cut, explicit, traced
-from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.job import Call, CallState, Decision, Warn
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.handler_errors import GivenBack
@@ -54,7 +54,7 @@ class Verdicts:
         self._options = options
         self.policy = Policy(options)
         #: The partitions for which the warning about parking rejected records has been logged.
-        self._said: set[Partition] = set()
+        self._warned: set[PartitionId] = set()
 
     def of(self, call: Call, error: BaseException, *, stopping: bool) -> Verdict:
         """Return the verdict for a call that raised ``error``.
@@ -66,9 +66,9 @@ class Verdicts:
     def _of_error(self, call: Call, error: BaseException, *, stopping: bool) -> Verdict:
         if self.unsure(call, error):
             return RELEASE
-        said = explicit(error)
-        if said is not None:
-            return said
+        requested = explicit(error)
+        if requested is not None:
+            return requested
         if call.state is CallState.STOPPED:
             return RELEASE
         if call.state is CallState.TIMED_OUT:
@@ -109,8 +109,8 @@ class Verdicts:
             return ACK
         if verdict.outcome is Outcome.REJECT and self.policy.dead_letter is None:
             partition = (record.topic, record.partition)
-            if partition not in self._said:
-                self._said.add(partition)
+            if partition not in self._warned:
+                self._warned.add(partition)
                 unless = (
                     ", unless the group skips it as a deletion" if record.key and not record.value else ""
                 )

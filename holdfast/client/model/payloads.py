@@ -34,9 +34,9 @@ logger = logging.getLogger(__name__)
 Decoder: TypeAlias = Callable[[bytes], Any]
 
 #: A decoding error's message is cut to this many characters.
-_TOLD = 180
+_MAX_MESSAGE = 180
 #: The message lists at most this many of pydantic's errors.
-_TOLD_ERRORS = 3
+_MAX_ERRORS = 3
 #: A type that consists only of these types has no number field, so its decoder may accept NaN.
 _UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
 
@@ -165,7 +165,7 @@ def guarded(decode: Callable[[bytes], Any]) -> Decoder:
         except (PayloadError, MemoryError):
             raise
         except Exception as error:
-            raise PayloadError(_told(error)) from error
+            raise PayloadError(_message_of(error)) from error
 
     return decoded
 
@@ -196,23 +196,23 @@ def _pydantic_decoder(kind: Any) -> Decoder:
             return validate(value)
         except ValidationError as error:
             # Pydantic's own message quotes the value, which may be confidential.
-            told = [
+            errors = [
                 f"{'.'.join(map(str, each['loc'])) or 'value'}: {each['msg']}"
                 for each in error.errors(include_url=False, include_context=False, include_input=False)
             ]
-            more = f" (and {len(told) - _TOLD_ERRORS} more)" if len(told) > _TOLD_ERRORS else ""
-            raise PayloadError(("; ".join(told[:_TOLD_ERRORS]) + more)[:_TOLD]) from error
+            more = f" (and {len(errors) - _MAX_ERRORS} more)" if len(errors) > _MAX_ERRORS else ""
+            raise PayloadError(("; ".join(errors[:_MAX_ERRORS]) + more)[:_MAX_MESSAGE]) from error
 
     return guarded(decoded)
 
 
-def _told(error: Exception) -> str:
+def _message_of(error: Exception) -> str:
     if isinstance(error, RecursionError):
         return "nested too deeply"
     text = " ".join(str(error)[:1_000].split())
     if isinstance(error, msgspec.MsgspecError):
-        return text[:_TOLD]
-    return f"{type(error).__name__}: {text}"[:_TOLD]
+        return text[:_MAX_MESSAGE]
+    return f"{type(error).__name__}: {text}"[:_MAX_MESSAGE]
 
 
 def _name(kind: Any) -> str:

@@ -1,4 +1,4 @@
-"""Converts places in a topic from the forms that callers write to their form on the wire."""
+"""Converts positions in a topic from the forms that callers write to their form on the wire."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from holdfast.v1 import bus_pb2
 
 #: A position is "earliest", "latest", one offset for all partitions, offsets by partition, a time, an age, a
 #: cut, or the text of one of these, such as "-15m".
-Place: TypeAlias = str | int | datetime | date | timedelta | Cut | Mapping[int, int]
+PositionInput: TypeAlias = str | int | datetime | date | timedelta | Cut | Mapping[int, int]
 TimeBasis: TypeAlias = Literal["record", "append"]
 
 _BASES = {"record": bus_pb2.TIME_BASIS_RECORD, "append": bus_pb2.TIME_BASIS_APPEND}
 
 
-def to_position(place: Place, field: str, now_us: int | None = None) -> bus_pb2.Position:
-    """Convert a place to its wire form.
+def to_position(place: PositionInput, field: str, now_us: int | None = None) -> bus_pb2.Position:
+    """Convert a position to its wire form.
 
     Args:
         now_us: the time from which "how long ago" counts; None: the system's time.

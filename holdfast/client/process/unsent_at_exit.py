@@ -70,7 +70,7 @@ class ExitGuard:
         """Report the unsent records of event loops that have ended."""
         ended = [publisher for publisher in self._publishers if publisher.loop.is_closed()]
         self._publishers.difference_update(ended)
-        _tell(sum(publisher.waiting for publisher in ended), "its event loop ended")
+        _report_loss(sum(publisher.waiting for publisher in ended), "its event loop ended")
 
     def finish(self) -> None:
         """Deliver or report the unsent records, because the program ends."""
@@ -79,7 +79,7 @@ class ExitGuard:
         deadline = time.monotonic() + LAST_SECONDS
         errors = [client.finish(max(deadline - time.monotonic(), 0.01)) for client in list(self._clients)]
         lost = sum(publisher.waiting for publisher in self._publishers)
-        _tell(lost, "the program ended", next(filter(None, errors), ""))
+        _report_loss(lost, "the program ended", next(filter(None, errors), ""))
         for client in list(self._clients):
             client.abandon()
         self._clients.clear()
@@ -97,7 +97,7 @@ class ExitGuard:
             Finalize(None, self.finish, exitpriority=1)
 
 
-def _tell(lost: int, when: str, error: str = "") -> None:
+def _report_loss(lost: int, when: str, error: str = "") -> None:
     if lost or error:
         what = f"{lost} records are not acknowledged and may be lost" if lost else "records were lost"
         because = f": {error}" if error else ""

@@ -17,7 +17,7 @@ import xxhash
 from holdfast.client.publishing.batches import (
     RECORD_OVERHEAD,
     AckFuture,
-    Delivery,
+    BulkPublish,
     PartitionQueue,
     PublishBatch,
     Request,
@@ -213,7 +213,7 @@ class Batcher(Settlement):
         times: Sequence[int],
         headers: Headers | None,
         timeout: float,
-        delivery: Delivery,
+        bulk: BulkPublish,
         at: int,
     ) -> None:
         """Add a call's records from its index ``at`` on. The topic's partitions must be known.
@@ -232,7 +232,7 @@ class Batcher(Settlement):
                 queue.close()
                 size = sum(map(len, part)) + overhead * len(part)
                 no_keys = [b""] * len(part)
-                self._take(queue, part, no_keys, times[cut], size, headers, timeout, delivery, at + start)
+                self._take(queue, part, no_keys, times[cut], size, headers, timeout, bulk, at + start)
                 queue.close()
                 topic.move_sticky()
             self._alert(topic, full=True)
@@ -247,7 +247,7 @@ class Batcher(Settlement):
                     stamps = times[: len(rows)] if same_time else pick(times)
                     size = value_bytes + sum(map(len, part_keys)) + overhead * len(rows)
                     row = at + rows[0]
-                    full |= self._take(queue, part, part_keys, stamps, size, headers, timeout, delivery, row)
+                    full |= self._take(queue, part, part_keys, stamps, size, headers, timeout, bulk, row)
         self._alert(topic, full=full)
 
     def _pieces(self, values: Sequence[bytes], rows: list[int]) -> list[_Piece]:
@@ -278,7 +278,7 @@ class Batcher(Settlement):
         size: int,
         headers: Headers | None,
         timeout: float,
-        delivery: Delivery,
+        bulk: BulkPublish,
         at: int,
     ) -> bool:
         """Add records of ``size`` bytes to the open batch or a new one; return whether a batch is full."""
@@ -294,7 +294,7 @@ class Batcher(Settlement):
         if batch is None:
             batch = queue.open = PublishBatch(queue, self._now(), timeout)
             queue.topic.pending[queue] = None
-        batch.extend(values, keys, times, headers, delivery, at)
+        batch.extend(values, keys, times, headers, bulk, at)
         batch.size += size
         self.buffer.used += size
         if batch.size >= _WELL_FILLED:

@@ -24,7 +24,7 @@ RECORD_OVERHEAD = 64
 TURNS = 16
 
 _make_ack = partial(tuple.__new__, Ack)
-_PLACE = itemgetter(0)
+_INDEX = itemgetter(0)
 
 AckFuture = asyncio.Future[Ack]
 
@@ -37,7 +37,7 @@ def fail_future(future: asyncio.Future[Any], error: HoldfastError) -> None:
         future.exception()
 
 
-class Delivery:
+class BulkPublish:
     """Tracks the records of one call of ``publish_many`` across their batches.
 
     ``future`` resolves when all are settled: to their acknowledgements, ordered by the first
@@ -84,14 +84,14 @@ class Delivery:
         elif self._error is not None:
             fail_future(self.future, self._error)
         else:
-            self._acks.sort(key=_PLACE)
+            self._acks.sort(key=_INDEX)
             self.future.set_result([ack for _, ack in self._acks])
 
 
 #: Consecutive records of a batch that came from one call of ``publish_many``: the call, the index of the
 #: first record within the batch, the number of records, and the index of the first record within the call. It
 #: is a plain tuple for speed, because a call makes one for each partition.
-Share = tuple[Delivery, int, int, int]
+Share = tuple[BulkPublish, int, int, int]
 
 
 class PublishBatch:
@@ -164,7 +164,7 @@ class PublishBatch:
         keys: Sequence[bytes],
         times: Sequence[int],
         headers: Headers | None,
-        delivery: Delivery,
+        bulk: BulkPublish,
         at: int,
     ) -> None:
         """Append a call's records from its index ``at`` on, each with ``headers``."""
@@ -177,12 +177,12 @@ class PublishBatch:
         self.keys += keys
         self.times += times
         shares = self.shares
-        if shares and shares[-1][0] is delivery:
+        if shares and shares[-1][0] is bulk:
             _, last_first, last_count, last_at = shares[-1]
             if last_first + last_count == first:
-                shares[-1] = (delivery, last_first, last_count + count, last_at)
+                shares[-1] = (bulk, last_first, last_count + count, last_at)
                 return
-        shares.append((delivery, first, count, at))
+        shares.append((bulk, first, count, at))
 
     def watch(self, new_future: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
         """Return a future that resolves when the batch is stored or fails."""
@@ -225,25 +225,25 @@ class PublishBatch:
                 if future is not None and not future.done():
                     future.set_result(ack)
             self.futures = None
-        for delivery, first, records, at in self.shares:
-            delivery.acknowledge(at, BatchAck(topic, self.queue.number, base_offset + first, records))
+        for bulk, first, records, at in self.shares:
+            bulk.acknowledge(at, BatchAck(topic, self.queue.number, base_offset + first, records))
         self.shares = []
 
     def fail(self, error: HoldfastError) -> bool:
         """Fail all records; return False if any of them has no caller that receives the error."""
         self._settle()
-        told = 0
+        reported = 0
         for future in self.futures or ():
             if future is not None:
-                told += 1
+                reported += 1
                 if not future.done():
                     fail_future(future, error)
         self.futures = None
-        for delivery, _, records, _ in self.shares:
-            told += records
-            delivery.fail(records, error)
+        for bulk, _, records, _ in self.shares:
+            reported += records
+            bulk.fail(records, error)
         self.shares = []
-        return told == (self.count or len(self.values))
+        return reported == (self.count or len(self.values))
 
     def halves(self, compression: Compression) -> list[PublishBatch]:
         """Split the batch into halves that keep its sequences and take over its futures.
@@ -284,8 +284,8 @@ class PublishBatch:
         part.uncertain, part.schema_revision = self.uncertain, self.schema_revision
         chosen: list[int] = []
         for run in runs:
-            for delivery, first, records, at in _cut_shares(self.shares, run.start, run.stop):
-                part.shares.append((delivery, len(chosen) + first, records, at))
+            for bulk, first, records, at in _cut_shares(self.shares, run.start, run.stop):
+                part.shares.append((bulk, len(chosen) + first, records, at))
             chosen += run
         values = [columns.values[index] for index in chosen]
         part.data = encode_parts(
@@ -428,8 +428,7 @@ class TopicQueue:
         self.unrouted = PartitionQueue(self, -1)
         #: Records without a key go to this queue until its open batch is closed, or its turn ends.
         self.sticky = self.unrouted
-        #: The number of recent records without a key, and the count at which the next partition gets its
-        #: turn.
+        #: The number of recent records without a key, and the count at which the partition changes.
         self.keyless = 0
         self.turn_ends = 1
         #: The second in which ``keyless`` was last halved.
@@ -482,8 +481,8 @@ def next_epoch(batch: PublishBatch) -> int:
 def _cut_shares(shares: Sequence[Share], start: int, stop: int) -> list[Share]:
     """Return the parts of the shares between the batch's indexes ``start`` and ``stop``."""
     parts: list[Share] = []
-    for delivery, first, records, at in shares:
+    for bulk, first, records, at in shares:
         begin, end = max(first, start), min(first + records, stop)
         if begin < end:
-            parts.append((delivery, begin - start, end - begin, at))
+            parts.append((bulk, begin - start, end - begin, at))
     return parts

@@ -342,7 +342,7 @@ class KeyedProducer:
         try:
             response = await self._deliver(queue, request, last, window)
             if len(response.positions) != len(items):
-                raise InternalError(f"{len(response.positions)} places for {len(items)} records")
+                raise InternalError(f"{len(response.positions)} positions for {len(items)} records")
         except InvalidArgumentError as error:
             if len(items) > 1:
                 # The broker does not say which record it refuses, so each half is sent separately.
@@ -358,10 +358,12 @@ class KeyedProducer:
             failed = error
             self._fail(queue, items, error)
         else:
-            for item, place in zip(items, response.positions, strict=True):
+            for item, stored in zip(items, response.positions, strict=True):
                 self._settled(queue, item)
                 if not item.future.done():
-                    item.future.set_result(Ack(queue.topic, place.partition, place.offset, place.duplicate))
+                    item.future.set_result(
+                        Ack(queue.topic, stored.partition, stored.offset, stored.duplicate)
+                    )
             queue.lane.buffer.freed()
             queue.lane.pauses.served(queue.topic)
             if not queue.lane.pauses.throttled:

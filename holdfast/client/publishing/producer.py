@@ -19,7 +19,13 @@ from holdfast.client.model.types import BatchAck, PublishSummary
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import exit_guard
 from holdfast.client.publishing.batcher import Batcher
-from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, Delivery, PublishBatch, TopicQueue
+from holdfast.client.publishing.batches import (
+    RECORD_OVERHEAD,
+    AckFuture,
+    BulkPublish,
+    PublishBatch,
+    TopicQueue,
+)
 from holdfast.client.publishing.expiry import Expiry
 from holdfast.client.publishing.failed_sends import FailedSends
 from holdfast.client.publishing.lanes import Lane, Lanes
@@ -239,7 +245,7 @@ class Producer:
         queue = await self._topic(topic, deadline)
         if self._lane is self._lanes.default and (other := self._producer_of(topic)) is not self:
             return await other._publish_columns(topic, contents, key_column, stamps, pairs, wait)
-        delivery = Delivery(len(contents), self._new_future())
+        bulk = BulkPublish(len(contents), self._new_future())
         step = self._step(contents, key_column)
         for at in range(0, len(contents), step):
             cut = slice(at, at + step)
@@ -256,12 +262,12 @@ class Producer:
                 stamps[cut],
                 pairs,
                 wait,
-                delivery,
+                bulk,
                 at,
             )
             if at + step < len(contents):
                 await asyncio.sleep(0)
-        return await delivery.future
+        return await bulk.future
 
     def _step(self, values: Sequence[bytes], keys: Sequence[bytes] | None) -> int:
         """Return how many of these records to give to the batcher at a time."""
@@ -472,7 +478,7 @@ class Producer:
         finally:
             lookup = self._lookups.pop(topic.name, None)
             if lookup is not None:
-                lookup.add_done_callback(_heard)
+                lookup.add_done_callback(_retrieve_exception)
         topic.due = True
         self._hurry(topic)
 
@@ -633,7 +639,7 @@ class Producer:
             if touched:
                 self._buffer.freed()
             if batcher.refused:
-                self._pause_stream(await self._hear_refusals(call), endpoint, backoff)
+                self._pause_stream(await self._read_refusals(call), endpoint, backoff)
                 continue
             if touched and not self._pauses.throttled:
                 self._buffer.last_failure = ""
@@ -643,7 +649,7 @@ class Producer:
                 if topic.pending:
                     self._pump(topic)
 
-    async def _hear_refusals(self, call: _Stream) -> OverloadedError:
+    async def _read_refusals(self, call: _Stream) -> OverloadedError:
         """Read the answers to the other requests in flight after a refusal.
 
         Returns:
@@ -706,7 +712,7 @@ class Producer:
                 raise UnavailableError(f"no answer for {silence:.0f} s")
 
 
-def _heard(future: asyncio.Future[Any]) -> None:
+def _retrieve_exception(future: asyncio.Future[Any]) -> None:
     """Retrieve an exception that callers receive in another way, so that asyncio does not log it."""
     if not future.cancelled():
         future.exception()

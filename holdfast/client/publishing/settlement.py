@@ -95,13 +95,13 @@ class Settlement:
         if not self.requests or self.requests[0].number != result.request_id:
             raise InternalError(f"the broker answered request {result.request_id} out of turn")
         request = self.requests.popleft()
-        places = {ack.partition: ack for ack in result.response.acks}
+        acks = {ack.partition: ack for ack in result.response.acks}
         if result.HasField("error"):
             request.error = from_result(result.error)
             request.may_resume = result.may_resume
             request.invalid_records = result.invalid_records
         else:
-            request.error = _incomplete(request, places)
+            request.error = _incomplete(request, acks)
         if request.error is not None:
             self.refused.append(request)
             return request
@@ -110,7 +110,7 @@ class Settlement:
             if not batch.settled:
                 batch.queue.in_flight.remove(batch)
                 self.buffer.used -= batch.size
-                batch.resolve(request.topic.name, places[batch.queue.number].base_offset)
+                batch.resolve(request.topic.name, acks[batch.queue.number].base_offset)
                 if self._on_settled is not None:
                     self._on_settled(batch, None)
         return request
@@ -367,9 +367,9 @@ def _follows(batch: PublishBatch) -> bool:
     return batch.base_sequence < 0 or not waiting or waiting[0] is not batch
 
 
-def _incomplete(request: Request, places: Mapping[int, bus_pb2.PartitionAck]) -> InternalError | None:
+def _incomplete(request: Request, acks: Mapping[int, bus_pb2.PartitionAck]) -> InternalError | None:
     for batch in request.batches:
-        place = places.get(batch.queue.number)
-        if place is None or (place.count != batch.count and not batch.settled):
+        ack = acks.get(batch.queue.number)
+        if ack is None or (ack.count != batch.count and not batch.settled):
             return InternalError(f"the broker's answer leaves out partition {batch.queue.number}")
     return None

@@ -85,7 +85,7 @@ class Leaseholder(Consumer, Protocol):
         ...
 
     def lease(self, record: Record) -> tuple[int, int] | None:
-        """Return the slot and the lease under which this member holds a record, or None if it does not."""
+        """Return the partition alias and the lease under which this member holds a record, or None."""
         ...
 
     def release(self, record: Record) -> object:
@@ -97,7 +97,7 @@ class Leaseholder(Consumer, Protocol):
 _Lease = tuple[Leaseholder, Record, tuple[str, tuple[int, int] | None]]
 
 
-class Placeholder(Consumer, Protocol):
+class LeaselessConsumer(Consumer, Protocol):
     """Stands for a member without leases, so that a transaction names the places of its records."""
 
     def fence(self, topic: str, partition: int) -> int:
@@ -276,7 +276,7 @@ class Transaction:
         self._check_open()
         # A record that was handed to another thread refers to its member through a wrapper.
         source = getattr(record.subscription, "subscription", record.subscription)
-        if not (_has_leases(source) or _has_places(source)):
+        if not (_has_leases(source) or _is_leaseless(source)):
             raise FailedPreconditionError(
                 "a transaction consumes records of a group, not replayed ones; use subscribe()"
             )
@@ -517,14 +517,14 @@ class Transaction:
                             metadata=_place(record),
                         )
                     by_lease.setdefault(lease, []).append(record.offset)
-                for (slot, number), offsets in sorted(by_lease.items()):
+                for (alias, number), offsets in sorted(by_lease.items()):
                     base, runs = runs_of(sorted(offsets))
-                    consumed.offsets.add(slot=slot, lease=number, base=base, runs=runs)
+                    consumed.offsets.add(slot=alias, lease=number, base=base, runs=runs)
                 continue
             by_place: dict[tuple[str, int], list[int]] = {}
             for topic, partition, offset in records:
                 by_place.setdefault((topic, partition), []).append(offset)
-            fence = source.fence if _has_places(source) else _no_fence
+            fence = source.fence if _is_leaseless(source) else _no_fence
             for (topic, partition), offsets in sorted(by_place.items()):
                 base, runs = runs_of(sorted(offsets))
                 consumed.places.add(
@@ -568,7 +568,7 @@ def _has_leases(source: object) -> TypeGuard[Leaseholder]:
     return hasattr(source, "lease") and not getattr(source, "by_place", False)
 
 
-def _has_places(source: object) -> TypeGuard[Placeholder]:
+def _is_leaseless(source: object) -> TypeGuard[LeaselessConsumer]:
     return hasattr(source, "fence")
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from weakref import WeakSet
 
 from holdfast.client.consuming.replay import Replay
-from holdfast.client.consuming.resuming import CaughtUp, Heard
+from holdfast.client.consuming.resuming import CaughtUp, SignOfLife
 from holdfast.client.model.types import Batch, TopicInfo, select_copies
 from holdfast.client.tables.changes import Changes
 from holdfast.client.tables.rows import Rows, apply, differences, has_keyless_values
@@ -58,7 +58,7 @@ class Follower:
         self.advanced = asyncio.Event()
         self._replay: Replay | None = None
         self._loading = True
-        self._heard_us = 0
+        self._answered_us = 0
         self._warned_of_keyless = False
 
     @property
@@ -69,7 +69,7 @@ class Follower:
     @property
     def silence(self) -> float:
         """Return the seconds since a broker was last heard."""
-        return max(0, self._connection.effects.wall_us() - self._heard_us) / 1e6
+        return max(0, self._connection.effects.wall_us() - self._answered_us) / 1e6
 
     def shows(self, partition: int, offset: int) -> bool:
         """Tell whether the rows include the record at an offset."""
@@ -123,10 +123,10 @@ class Follower:
         rows: Rows = {}
         compacted = bool(topic.compact_after_ms) or any(each.removed for each in topic.partition_info)
         is_for_table = partial(is_for, None, topic.name, compacted=compacted)
-        self._heard_us = self._connection.effects.wall_us()
+        self._answered_us = self._connection.effects.wall_us()
         async with aclosing(self._replay.batches()) as items:
             async for item in items:
-                if isinstance(item, Heard):
+                if isinstance(item, SignOfLife):
                     await self._check_gap(topic, item)
                 elif isinstance(item, CaughtUp):
                     self._replace_rows(rows)
@@ -134,17 +134,17 @@ class Follower:
                     self._apply(rows, select_copies(item, is_for_table))
                 self.wake()
 
-    async def _check_gap(self, loaded: TopicInfo, heard: Heard) -> None:
+    async def _check_gap(self, loaded: TopicInfo, sign: SignOfLife) -> None:
         """Check after an interruption that reading on misses nothing."""
         now_us = self._connection.effects.wall_us()
-        gap_us = now_us - self._heard_us
-        if heard.reconnected or gap_us > _SILENCE_US:
+        gap_us = now_us - self._answered_us
+        if sign.reconnected or gap_us > _SILENCE_US:
             topic = await self._describe()
             if topic.created_at != loaded.created_at:
                 raise _OutdatedError("the topic was deleted and created again")
             if topic.compact_after_ms and gap_us > topic.tombstone_ttl_ms * 1000:
                 raise _OutdatedError("it was cut off for longer than the topic keeps tombstones")
-        self._heard_us = now_us
+        self._answered_us = now_us
 
     def _apply(self, rows: Rows, batch: Batch) -> None:
         apply(rows, batch)
@@ -152,7 +152,7 @@ class Follower:
             self._warned_of_keyless = True
             logger.warning("the table of topic %s ignores records without a key", self._topic)
         if self.readers and not self._loading:
-            self._tell([(key, value) for key, value in zip(batch.keys, batch.values, strict=True) if key])
+            self._notify([(key, value) for key, value in zip(batch.keys, batch.values, strict=True) if key])
 
     def _replace_rows(self, rows: Rows) -> None:
         old, self.rows = self.rows, rows
@@ -161,8 +161,8 @@ class Follower:
         assert self._replay is not None
         self._replay.retry_for_ever(f"the table of topic {self._topic}")
         if self.readers:
-            self._tell(differences(old, rows))
+            self._notify(differences(old, rows))
 
-    def _tell(self, changes: Sequence[tuple[bytes, bytes]]) -> None:
+    def _notify(self, changes: Sequence[tuple[bytes, bytes]]) -> None:
         for reader in self.readers:
             reader.add(changes)

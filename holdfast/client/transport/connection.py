@@ -22,7 +22,7 @@ from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.failures import is_uncertain, said_by_broker
+from holdfast.client.transport.failures import is_from_broker, is_uncertain
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
 from holdfast.client.transport.known_term import KnownTerm
@@ -64,7 +64,7 @@ _LEADER_SEARCH_SECONDS = 5.0
 #: The files of certificates and tokens are checked at this interval.
 _FILES_SECONDS = 5.0
 #: Calls to a broker that has left the cluster get this long to finish.
-_FAREWELL_SECONDS = 5.0
+_DRAIN_SECONDS = 5.0
 #: Only this many members of a client leave at once. A broker's gRPC has one queue for the messages of all
 #: streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
@@ -329,7 +329,7 @@ class Connection:
             return response
         except grpc.aio.AioRpcError as failure:
             error = await endpoint.explain(failure)
-            if tries is not None and (is_uncertain(error) or not said_by_broker(failure)):
+            if tries is not None and (is_uncertain(error) or not is_from_broker(failure)):
                 tries.uncertain = True
         except grpc.aio.UsageError as failure:
             raise ClosedError("the client has been closed") from failure
@@ -576,7 +576,7 @@ class Connection:
         for address in self._endpoints.keys() - present:
             if (endpoint := self._endpoints.get(address)) is not None:
                 self._remove(endpoint)
-                await endpoint.close(_FAREWELL_SECONDS)
+                await endpoint.close(_DRAIN_SECONDS)
 
     def _remove(self, endpoint: Endpoint) -> None:
         del self._endpoints[endpoint.address]

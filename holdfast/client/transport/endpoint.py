@@ -13,10 +13,10 @@ import grpc
 from google.protobuf.message import Message
 
 from holdfast.client.process.forking import FORKS
+from holdfast.client.transport.channels import BrokerChannels, Channel
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.failures import from_rpc, rpc_failure
 from holdfast.client.transport.history import KnownHistory
-from holdfast.client.transport.link import Channel, Link
 from holdfast.client.transport.stored import ReplayMessage, parse_replay
 from holdfast.client.transport.trust import TrustCheck, explain_refusal, is_about_trust
 from holdfast.client.transport.unary import response_of
@@ -88,7 +88,7 @@ class Endpoint:
         self.leads = False
         self._trust = TrustCheck(address, credentials)
         self._connect = connect
-        self._link = Link(partial(connect, address), credentials)
+        self._channels = BrokerChannels(partial(connect, address), credentials)
         #: The version of the credentials with which each stream was opened.
         self._streams: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
         self.closed = False
@@ -96,28 +96,28 @@ class Endpoint:
     @property
     def connected(self) -> bool:
         """Tell whether there is a channel to the broker."""
-        return self._link.is_open
+        return self._channels.is_open
 
     def reconnect(self) -> None:
         """Replace a lost connection in the background, so that the next call need not wait for that."""
         if not FORKS.under_way:
-            self._link.reconnect()
+            self._channels.reconnect()
 
     @property
     def reached(self) -> bool:
         """Tell whether a broker has accepted the channel's connection."""
-        return self.connected and self._link.channel().grpc.get_state() is grpc.ChannelConnectivity.READY
+        return self.connected and self._channels.channel().grpc.get_state() is grpc.ChannelConnectivity.READY
 
     def twin(self) -> Endpoint:
         """Return an endpoint of the same address that makes its own connection."""
         return Endpoint(self.address, self._connect, self._credentials, self._history)
 
     def swap_connection(self, twin: Endpoint) -> None:
-        self._link, twin._link = twin._link, self._link
+        self._channels, twin._channels = twin._channels, self._channels
 
     async def disconnect(self, grace: float | None = None) -> None:
         """Close the gRPC channels until the next call. Running calls get ``grace`` seconds."""
-        await self._link.close(grace)
+        await self._channels.close(grace)
 
     async def close(self, grace: float | None = None) -> None:
         """Close the endpoint and free its gRPC objects, because an error may keep it alive for long."""
@@ -156,7 +156,7 @@ class Endpoint:
                 raise rpc_failure(_FROZEN, grpc.StatusCode.FAILED_PRECONDITION) from None
             raise
         finally:
-            self._link.ended(channel)
+            self._channels.ended(channel)
         return response
 
     def stream(
@@ -237,7 +237,7 @@ class Endpoint:
         """Return the channel, or raise ``grpc.aio.UsageError`` if the endpoint is closed."""
         if self.closed:
             raise grpc.aio.UsageError("Channel is closed.")
-        return self._link.channel()
+        return self._channels.channel()
 
     def _begin(self, kind: str, path: str, write: Any, read: Any, *request: Any, wrap: Any = None) -> Any:
         """Begin a stream, or raise ``UnavailableError`` while the process forks."""
@@ -249,7 +249,7 @@ class Endpoint:
         stream = call if wrap is None else wrap(call)
         channel.streams[stream] = None
         if self._credentials.follows_files:
-            self._link.carry(channel, call)
+            self._channels.carry(channel, call)
             self._streams[stream] = self._credentials.version
         return stream
 

@@ -117,7 +117,7 @@ def failure_of(raw: bytes) -> grpc.aio.AioRpcError:
     return rpc_failure(status.message, code, (_DETAILS_KEY, raw))
 
 
-def said_by_broker(error: grpc.aio.AioRpcError) -> bool:
+def is_from_broker(error: grpc.aio.AioRpcError) -> bool:
     """Tell whether a broker sent this error, as opposed to a failure of the connection."""
     return _from_details(error.trailing_metadata()) is not None
 

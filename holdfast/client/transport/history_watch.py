@@ -69,9 +69,9 @@ class HistoryWatch:
             if promoted := next(filter(history.is_replaced_by, statuses.values()), None):
                 await self._move(promoted, statuses)
                 return
-            heard = [each for at, each in statuses.items() if at in given and not history.has_replaced(each)]
-            known = [status for status in heard if history.matches(status)]
-            new = [status for status in heard if status.leader_id and not history.matches(status)]
+            current = [it for at, it in statuses.items() if at in given and not history.has_replaced(it)]
+            known = [status for status in current if history.matches(status)]
+            new = [status for status in current if status.leader_id and not history.matches(status)]
             stays = not new or any(status.leader_id for status in known)
             # Only brokers of the known history can elect a leader. An empty broker only waits to be added.
             may_elect = any(status.history == self._history.id for status in known)

@@ -45,12 +45,12 @@ class _Seen(NamedTuple):
 
     Attributes:
         error: the handshake's error, or None if it succeeded.
-        speaks: the broker sent data after the handshake.
+        sent_data: the broker sent data after the handshake.
         serves_clients: it agreed to the protocol of gRPC, which brokers do not speak among themselves.
     """
 
     error: Exception | None
-    speaks: bool = False
+    sent_data: bool = False
     names: tuple[str, ...] = ()
     serves_clients: bool = True
 
@@ -109,7 +109,7 @@ class TrustCheck:
         if seen.error is None and not seen.serves_clients:
             return self._between_brokers(CERTIFICATE_PORT if self._credentials.cert else TOKEN_PORT)
         if seen.error is None:
-            return "" if seen.speaks else self._fault_of_client()
+            return "" if seen.sent_data else self._fault_of_client()
         if isinstance(seen.error, ssl.SSLCertVerificationError):
             return await self._fault_of_broker(seen.error)
         if isinstance(seen.error, ssl.SSLError) and seen.error.reason in (
@@ -130,8 +130,8 @@ class TrustCheck:
             return ""
         if not seen.serves_clients:
             return self._between_brokers(0)
-        asks = "" if seen.speaks else ", and the client's certificate (cert, key)"
-        above = TOKEN_PORT if seen.speaks else CERTIFICATE_PORT
+        asks = "" if seen.sent_data else ", and the client's certificate (cert, key)"
+        above = TOKEN_PORT if seen.sent_data else CERTIFICATE_PORT
         return (
             "it wants TLS at this port, and the client speaks plain text: name the file of its authority "
             f"(ca){asks}, or {_suggest(self._address, -above, 'its plain port')}"
@@ -236,7 +236,7 @@ async def _connect(address: str, context: ssl.SSLContext) -> _Seen:
         )
         with suppress(OSError):  # A TLS alert raises OSError here, and also counts as an answer.
             if found.serves_clients and await reader.read(1):
-                return found._replace(speaks=True)
+                return found._replace(sent_data=True)
         return found
     finally:
         writer.transport.abort()

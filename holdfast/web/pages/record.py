@@ -12,6 +12,7 @@ from holdfast import Client, FoundRecord, Record, headers
 from holdfast.common.redrives import addressee
 from holdfast.errors import HoldfastError
 from holdfast.operations.records import read_one
+from holdfast.text.places import Place
 from holdfast.web.pages import values
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.rendering import attempt, fragment, page
@@ -20,7 +21,6 @@ from holdfast.web.visitors import Bus
 
 router = APIRouter(prefix="/topics/{topic}/{partition:int}/{offset:int}")
 
-Place = tuple[str, int, int]
 
 _MAX_COPIES = 12
 

@@ -137,7 +137,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
     total = sum(ends.values()) - sum(firsts.values())
     scanned = found = 0
     missed: list[int] = []
-    began = told = time.monotonic()
+    began = reported_at = time.monotonic()
 
     def status(prefix: str, name: str = "progress", *, complete: bool = False) -> bytes:
         text = f"{prefix} {found:,} of {counted(scanned, 'record')} matched.{query.problems()}"
@@ -172,8 +172,8 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
             if found == MAX_MATCHES or scanned >= MAX_SCANNED or now - began >= MAX_SECONDS:
                 yield status("The search paused at its limit.", "end")
                 return
-            if now - told >= _PROGRESS_SECONDS:
-                told = now
+            if now - reported_at >= _PROGRESS_SECONDS:
+                reported_at = now
                 yield status("Searching.")
             # Yield, or buffered batches would keep other requests waiting.
             await asyncio.sleep(0)

@@ -67,7 +67,7 @@ async def test_a_member_that_leaves_over_a_broken_stream_has_not_left_in_order(h
     notes = MemberNotes(history, "worker", 1, member, lambda: 10.0, lambda spot: None)
     notes.on_event(Welcomed("worker", ""))
     notes.over(known=True, orderly=True)
-    member.link._heard = heard
+    member.link._received_at = heard
     notes.on_event(Disconnected(UnavailableError("connection reset")))
     (end,) = [event for event in history.events if isinstance(event, SessionOver)]
     assert (end.at, end.orderly) == (pytest.approx(ended, abs=0.001), orderly)

@@ -264,7 +264,7 @@ def close_slowly(self, close=socket.socket.close):
         time.sleep(0 if poller.is_running() else 0.5)
     close(self)
 async def end_late():
-    channel = bus._client._session.connection.any()._link.channel()
+    channel = bus._client._session.connection.any()._channels.channel()
     began.set()
     while not FORKS.under_way:
         await asyncio.sleep(0.001)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import grpc
 import pytest
 
-from holdfast.client.transport.failures import from_rpc, said_by_broker
+from holdfast.client.transport.failures import from_rpc, is_from_broker
 from holdfast.errors import UnavailableError
 
 
@@ -31,4 +31,4 @@ def test_an_answer_of_a_proxy_is_retriable_and_names_the_proxy(code, details, to
     assert "proxy" in error.message
     assert told in error.message
     # The request may have reached a broker all the same.
-    assert not said_by_broker(failure)
+    assert not is_from_broker(failure)

@@ -65,7 +65,7 @@ async def test_no_publish_fails_and_subscriptions_go_on(tmp_path: Path) -> None:
         await subscription.close()
         endpoints = bus._connected.endpoints
         await eventually(
-            lambda: not any(endpoint._link._old or endpoint._link._ends for endpoint in endpoints)
+            lambda: not any(endpoint._channels._old or endpoint._channels._ends for endpoint in endpoints)
         )
 
 

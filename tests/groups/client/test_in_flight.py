@@ -40,7 +40,7 @@ class Handed(InFlightRecords):
         return self.deliver(slot, waiting, offsets)
 
     def take(self, partition, offset, lease):
-        return self.begin(partition, offset, self.begun[partition.place[1] + 1, lease])
+        return self.begin(partition, offset, self.begun[partition.id[1] + 1, lease])
 
     def ack(self, partition, offset):
         return self.report(at(partition, offset), ACK)
@@ -79,7 +79,7 @@ def assign(handed: Handed, partitions: int, first_slot: int = 1, kept=None) -> N
 
 def begin(handed: Handed, slot: int, *offsets: int) -> None:
     for offset in offsets:
-        assert handed.take(handed.slots[slot], offset, handed.slots[slot].records[offset].ticket.lease)
+        assert handed.take(handed.aliases[slot], offset, handed.aliases[slot].records[offset].ticket.lease)
 
 
 def acks(settle: bus_pb2.Settle) -> dict[tuple[int, int], list[int]]:
@@ -254,7 +254,7 @@ def test_what_was_said_and_what_runs_is_claimed_again() -> None:
     (claim,) = handed.disconnect()
     assert (claim.topic, claim.partition) == ("t", 0)
     assert list(offsets_of(claim.base, claim.runs)) == [0, 1, 2, 3], "4 and 5 nobody has begun"
-    assert not handed.slots
+    assert not handed.aliases
     # The next connection breaks before it is answered: the claim stands.
     assert [list(offsets_of(c.base, c.runs)) for c in handed.disconnect()] == [[0, 1, 2, 3]]
     base, runs = runs_of([0, 1, 3])
@@ -359,7 +359,7 @@ def test_partitions_that_go_take_their_records_with_them() -> None:
 
 def test_what_waits_of_a_partition_that_went_is_not_begun() -> None:
     handed = member(in_order=True)
-    gone, stays = handed.slots[2], handed.slots[1]
+    gone, stays = handed.aliases[2], handed.aliases[1]
     for number in (1, 2):
         handed.hand(number, 1, [0, 1])
     assign(handed, 1)

@@ -135,7 +135,7 @@ class Model:
 
     def hear(self):
         if self.to_member:
-            self.member.hear(self.to_member.popleft())
+            self.member.receive(self.to_member.popleft())
 
     def send(self):
         if self.member.is_assigned:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.publishing.batcher import Batcher
-from holdfast.client.publishing.batches import Delivery, TopicQueue
+from holdfast.client.publishing.batches import BulkPublish, TopicQueue
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.errors import (
     DeadlineExceededError,
@@ -73,13 +73,13 @@ class BatcherModel:
         """A record for each key; 0: without one. That of index ``poison`` is refused."""
         values = [self._value(index == poison) for index in range(len(keys))]
         column = [b"k%d" % key if key else b"" for key in keys]
-        delivery = Delivery(len(values), self.loop.create_future())
-        self.calls.append((values, delivery.future))
+        bulk = BulkPublish(len(values), self.loop.create_future())
+        self.calls.append((values, bulk.future))
         for at in range(0, len(values), chunk):
             cut = slice(at, at + chunk)
             times = [0] * len(values[cut])
             some_keys = column[cut] if any(keys) else None
-            self.batcher.add_columns(self.topic, values[cut], some_keys, times, None, timeout, delivery, at)
+            self.batcher.add_columns(self.topic, values[cut], some_keys, times, None, timeout, bulk, at)
 
     def send(self, key: int) -> None:
         """A record nobody waits for."""

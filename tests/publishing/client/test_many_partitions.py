@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from holdfast.client.publishing import batcher
-from holdfast.client.publishing.batches import Delivery
+from holdfast.client.publishing.batches import BulkPublish
 from holdfast.records import decode_batch, partition_for
 from holdfast.v1 import bus_pb2
 
@@ -40,8 +40,8 @@ async def test_a_request_decodes_to_its_partitions_and_sequences(sequence):
 async def test_each_record_keeps_its_key_and_its_time(batch_bytes, times):
     world = world_of(7, batch_bytes)
     values, keys = [b"%d" % n for n in range(60)], [b"key-%d" % n for n in range(60)]
-    delivery = Delivery(60, world.loop.create_future())
-    world.batcher.add_columns(world.topic, values, keys, times, None, 30.0, delivery, 0)
+    bulk = BulkPublish(60, world.loop.create_future())
+    world.batcher.add_columns(world.topic, values, keys, times, None, 30.0, bulk, 0)
     assert world.batcher.buffer.used == sum(map(len, values + keys)) + 60 * 64
     found = []
     while request := world.batcher.next_request(world.topic):
@@ -58,11 +58,11 @@ async def test_no_garbage_is_collected_while_a_call_is_spread(request):
         request.addfinalizer(gc.disable)
     world = world_of(1000)
     keys = [b"%d" % n for n in range(3000)]
-    delivery = Delivery(len(keys), world.loop.create_future())
+    bulk = BulkPublish(len(keys), world.loop.create_future())
     phases = []
     gc.callbacks.append(lambda phase, _: phases.append(phase))
     try:
-        world.batcher.add_columns(world.topic, keys, keys, [0] * len(keys), None, 30.0, delivery, 0)
+        world.batcher.add_columns(world.topic, keys, keys, [0] * len(keys), None, 30.0, bulk, 0)
     finally:
         gc.callbacks.pop()
     assert phases.count("start") <= 2  # One may fall just before the pause, and one follows it.

@@ -32,7 +32,7 @@ class Channel:
                 stream.cancel()
 
 
-class Link:
+class BrokerChannels:
     """Holds the channels to one broker.
 
     New calls use a channel with the current certificates. Running calls keep their channel, so a renewal
