@@ -16,7 +16,7 @@ from pathlib import Path
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 from holdfast.chaos.kubernetes.clients import Pauses
 from holdfast.chaos.kubernetes.kubectl import Kubectl, StepError
-from holdfast.chaos.kubernetes.load_pod import load_pod
+from holdfast.chaos.kubernetes.load_pod import start_load
 from holdfast.chaos.kubernetes.steps import Steps
 from holdfast.chaos.released import MissingReleaseError
 
@@ -53,7 +53,8 @@ def _run(kubectl: Kubectl, overlay: Path, options: argparse.Namespace) -> list[s
     steps, faults = Steps(kubectl, overlay, options.image), []
     _say(f"starting three brokers in the namespace {kubectl.namespace}")
     steps.start(options.old_image if "upgrade" in chosen else None)
-    with load_pod(kubectl, options.image, options.rate) as load:
+    load = start_load(kubectl, options.image, options.rate)
+    try:
         for step in chosen:
             began = time.monotonic()
             STEPS[step](steps)
@@ -65,10 +66,23 @@ def _run(kubectl: Kubectl, overlay: Path, options: argparse.Namespace) -> list[s
             )
             if fault := fault_of(step, pauses):
                 faults.append(f"{step}: {fault}")
+    except StepError as error:
+        # The later steps need a whole cluster, but the records can still be checked.
+        faults.append(str(error))
+        _show_pods(kubectl)
+    try:
         verdict = load.verdict()
+    except StepError as error:
+        return [*faults, f"there is no verdict on lost records, because {error}"]
     tally = verdict.tally
     _say(f"acked={tally.acked} lost={tally.lost} duplicated={tally.duplicated} unknown={tally.unknown}")
     return faults + verdict.violations
+
+
+def _show_pods(kubectl: Kubectl) -> None:
+    with suppress(StepError):  # The first error says more.
+        print(kubectl.run("get", "pods", "--output=wide"))
+        print(kubectl.run("events", "--types=Warning"))
 
 
 def _step_names(text: str) -> list[str]:
@@ -104,9 +118,7 @@ def main(arguments: Sequence[str]) -> int:
                 faults = _run(kubectl, Path(overlay), options)
             except StepError as error:
                 faults = [str(error)]
-                with suppress(StepError):  # The first error says more.
-                    print(kubectl.run("get", "pods", "--output=wide"))
-                    print(kubectl.run("events", "--types=Warning"))
+                _show_pods(kubectl)
     except (StepError, MissingReleaseError) as error:
         faults = [str(error)]
     except KeyboardInterrupt:

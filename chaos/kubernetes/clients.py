@@ -1,7 +1,6 @@
 """The load, which runs in a pod: the drills' publishers and members, and a handler.
 
-Each line of input asks for the pauses since the line before. At the end of the input, the program reads every
-replica and prints the checker's verdict. Each answer is one line of JSON.
+The program is the pod's main process, and answers the questions of ``questions.py`` until the pod is deleted.
 """
 
 from __future__ import annotations
@@ -17,6 +16,7 @@ from holdfast.chaos.checker import Tally, judge
 from holdfast.chaos.checker.history import History, Outcome, Publish
 from holdfast.chaos.drills.load import Load, LoadPlan
 from holdfast.chaos.drills.rest import read_replicas
+from holdfast.chaos.kubernetes import questions
 
 #: This is longer than a publisher keeps trying.
 _CATCH_UP_SECONDS = 90.0
@@ -66,7 +66,7 @@ class Clients:
         self._reported = 0
 
     async def run(self) -> None:
-        """Answer each line of input, and then give the verdict."""
+        """Run the load, and answer questions."""
         load = self._load
         try:
             await load.start()
@@ -79,11 +79,10 @@ class Clients:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(worker.run(signals=False))
                 await _until(lambda: bool(self._handled))
-                while await asyncio.to_thread(sys.stdin.readline):
-                    _answer(await self._pauses())
-                await load.stop_publishing()
-                _answer(await self._verdict(worker))
-                worker.stop()
+                while True:
+                    name = await questions.next_question()
+                    found = await (self._verdict(worker) if name == questions.VERDICT else self._pauses())
+                    questions.answer(name, found)
         finally:
             await load.close()
 
@@ -94,6 +93,7 @@ class Clients:
         return measure(publishes, self._handled, self._load.now())
 
     async def _verdict(self, bus: holdfast.Client) -> Verdict:
+        await self._load.stop_publishing()
         load, publishes = self._load, self._publishes()
         await _until(lambda: not load.behind() and not self._unhandled(publishes))
         brokers = {member.node_id: member.client_address for member in (await bus.status()).members}
@@ -119,10 +119,6 @@ async def _until(holds: Callable[[], bool]) -> None:
     deadline = loop.time() + _CATCH_UP_SECONDS
     while not holds() and loop.time() < deadline:
         await asyncio.sleep(0.1)
-
-
-def _answer(answer: Pauses | Verdict) -> None:
-    print(msgspec.json.encode(answer).decode(), flush=True)
 
 
 async def _main(rate: float) -> None:

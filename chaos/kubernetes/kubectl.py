@@ -27,7 +27,7 @@ class Kubectl:
                 "the test drains nodes, so it never uses the current context"
             )
         self.namespace = f"holdfast-test-{secrets.token_hex(4)}"
-        self.command = ["kubectl", f"--context={context}", f"--namespace={self.namespace}"]
+        self._command = ["kubectl", f"--context={context}", f"--namespace={self.namespace}"]
 
     def run(self, *arguments: str, stdin: str = "") -> str:
         """Run a command, and return its output.
@@ -38,7 +38,7 @@ class Kubectl:
         line = shlex.join(["kubectl", *arguments])
         try:
             done = subprocess.run(
-                [*self.command, *arguments],
+                [*self._command, *arguments],
                 input=stdin,
                 capture_output=True,
                 text=True,

@@ -2,53 +2,68 @@
 
 from __future__ import annotations
 
+import itertools
 import json
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+import time
 from typing import TypeVar
 
 import msgspec
 
-from holdfast.chaos.kubernetes import clients
+from holdfast.chaos.kubernetes import clients, questions
 from holdfast.chaos.kubernetes.clients import Pauses, Verdict
 from holdfast.chaos.kubernetes.kubectl import Kubectl, StepError
 
 _Answer = TypeVar("_Answer", Pauses, Verdict)
+#: A question is repeated for this long. It outlasts one `kubectl exec` that hangs.
+_ASK_SECONDS = 900.0
+_RETRY_SECONDS = 2.0
 
 
 class LoadPod:
-    """Talks to the clients through the streams of ``kubectl exec``."""
+    """Asks the clients through ``kubectl exec``, and asks again if the connection breaks."""
 
-    def __init__(self, process: subprocess.Popen[bytes]) -> None:
-        assert process.stdin is not None
-        assert process.stdout is not None
-        self._questions, self._answers = process.stdin, process.stdout
+    def __init__(self, kubectl: Kubectl) -> None:
+        self._kubectl = kubectl
+        self._numbers = itertools.count()
 
     def pauses(self) -> Pauses:
         """Return the pauses since the last call."""
-        with suppress(BrokenPipeError):  # The missing answer is reported.
-            self._questions.write(b"\n")
-        return self._read(Pauses)
+        return self._ask(f"pauses-{next(self._numbers)}", Pauses)
 
     def verdict(self) -> Verdict:
         """End the load, and check every record."""
-        self._questions.close()
-        return self._read(Verdict)
+        return self._ask(questions.VERDICT, Verdict)
 
-    def _read(self, kind: type[_Answer]) -> _Answer:
-        if not (line := self._answers.readline()):
-            raise StepError("the clients have ended early; their error is above")
-        return msgspec.json.decode(line, type=kind)
+    def _ask(self, name: str, kind: type[_Answer]) -> _Answer:
+        deadline = time.monotonic() + _ASK_SECONDS
+        while True:
+            try:
+                printed = self._kubectl.run("exec", "load", "--", *questions.ask_command(name))
+                return msgspec.json.decode(printed, type=kind)
+            except (StepError, msgspec.DecodeError) as error:
+                if self._has_ended():
+                    log = self._kubectl.run("logs", "load", "--tail=50")
+                    raise StepError(f"the clients have ended early:\n{log}".rstrip()) from error
+                if time.monotonic() >= deadline:
+                    raise StepError(f"the clients do not answer: {error}") from error
+                print(f"kubernetes-test: asking the clients again, because {error}", flush=True)
+            time.sleep(_RETRY_SECONDS)
+
+    def _has_ended(self) -> bool:
+        try:
+            phase = self._kubectl.run("get", "pod", "load", "--output=jsonpath={.status.phase}")
+        except StepError:
+            # The clients keep running while the API server cannot be reached.
+            return False
+        return phase in ("Failed", "Succeeded")
 
 
-@contextmanager
-def load_pod(kubectl: Kubectl, image: str, rate: float) -> Iterator[LoadPod]:
-    """Publish ``rate`` records a second while the block runs."""
+def start_load(kubectl: Kubectl, image: str, rate: float) -> LoadPod:
+    """Start a pod that publishes ``rate`` records a second."""
     container = {
         "name": "load",
         "image": image,
-        "command": ["sleep", "infinity"],
+        "command": ["python", "-m", clients.__name__, str(rate)],
         "resources": {"requests": {"cpu": "500m", "memory": "256Mi"}},
         "securityContext": {
             "runAsNonRoot": True,
@@ -58,15 +73,11 @@ def load_pod(kubectl: Kubectl, image: str, rate: float) -> Iterator[LoadPod]:
             "seccompProfile": {"type": "RuntimeDefault"},
         },
     }
-    spec = {"containers": [container], "terminationGracePeriodSeconds": 1}
+    # Restarted clients would have forgotten which records were acknowledged.
+    spec = {"containers": [container], "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "load"}, "spec": spec}
     kubectl.run("create", "--filename=-", stdin=json.dumps(pod))
     kubectl.run("wait", "pod/load", "--for=condition=Ready", "--timeout=5m")
-    command = [*kubectl.command, "exec", "--stdin", "load", "--", "python", "-m", clients.__name__, str(rate)]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
-        try:
-            load = LoadPod(process)
-            load.pauses()  # The clients' own start belongs to no step.
-            yield load
-        finally:
-            process.kill()
+    load = LoadPod(kubectl)
+    load.pauses()  # The clients' own start belongs to no step.
+    return load

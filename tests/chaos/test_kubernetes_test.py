@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
+import subprocess
 
+import msgspec
 import pytest
 
 from holdfast.chaos.checker.history import Outcome, Publish
+from holdfast.chaos.kubernetes import load_pod, questions
 from holdfast.chaos.kubernetes.__main__ import STEPS, fault_of, main
 from holdfast.chaos.kubernetes.clients import Pauses, measure
 from holdfast.chaos.kubernetes.kubectl import Kubectl, StepError
@@ -19,9 +23,16 @@ case "$*" in
   *" $FAILING "*) echo refused >&2; exit 1 ;;
   *nodeName*) printf node7 ;;
   *unschedulable*) printf "$CORDONED" ;;
-  *" --stdin load "*)
-    while read -r _; do echo '{"published": 9, "failed": 0, "publish": 0.25, "handler": 0.5}'; done
-    echo "$VERDICT" ;;
+  *status.phase*) printf "$PHASE" ;;
+  *" logs load "*) echo "the clients' traceback" ;;
+  *" exec load "*)
+    # Each question's first connection ends as $BREAK says.
+    asked="$CALLS.${9##*/}"
+    [ -e "$asked" ] || { : > "$asked"; eval "$BREAK"; }
+    case "$*" in
+      *verdict) echo "$VERDICT" ;;
+      *) echo '{"published": 9, "failed": 0, "publish": 0.25, "handler": 0.5}' ;;
+    esac ;;
 esac
 """
 ARGUMENTS = ["--context", "trial", "--steps", "rollout,drain,lost-volume,vacuum,scale", "--drains", "1"]
@@ -40,6 +51,7 @@ def calls(tmp_path, monkeypatch):
     variables = {"PATH": tmp_path, "CALLS": tmp_path / "calls", "FAILING": "nothing", "VERDICT": verdict()}
     for name, value in variables.items():
         monkeypatch.setenv(name, str(value))
+    monkeypatch.setattr(load_pod, "_RETRY_SECONDS", 0)
     return lambda: (tmp_path / "calls").read_text().splitlines()
 
 
@@ -88,6 +100,48 @@ def test_a_lost_record_fails_the_test(calls, monkeypatch, capsys):
     monkeypatch.setenv("VERDICT", verdict("lost-record: single0:3"))
     assert main(["--context", "trial", "--steps", "rollout"]) == 1
     assert "lost-record: single0:3" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("disconnect", ["echo connection lost >&2; exit 1", "printf '{\"pub'; exit 0"])
+def test_the_verdict_outlives_broken_connections(calls, monkeypatch, capsys, disconnect):
+    monkeypatch.setenv("BREAK", disconnect)
+    assert main(["--context", "trial", "--steps", "rollout"]) == 0
+    asked = [call.rsplit("/", 1)[1] for call in calls() if " exec load " in call]
+    assert asked == ["pauses-0", "pauses-0", "pauses-1", "pauses-1", "verdict", "verdict"]
+    assert "acked=45 lost=0" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("phase", "reason"), [("Failed", "the clients' traceback"), ("Running", "refused")])
+def test_a_missing_verdict_fails_the_test(calls, monkeypatch, capsys, phase, reason):
+    monkeypatch.setenv("BREAK", 'case "$*" in *verdict) echo refused >&2; exit 1 ;; esac')
+    monkeypatch.setenv("PHASE", phase)
+    monkeypatch.setattr(load_pod, "_ASK_SECONDS", 0)
+    assert main(["--context", "trial", "--steps", "rollout"]) == 1
+    assert reason in capsys.readouterr().out.split("there is no verdict on lost records")[1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", ["rollout", "vacuum"])
+def test_an_unready_broker_stops_the_step_but_not_the_verdict(calls, monkeypatch, capsys, step):
+    monkeypatch.setenv("FAILING", "cluster status")
+    assert main(["--context", "trial", "--steps", step]) == 1
+    assert not [call for call in calls() if " rollout restart " in call or " delete pod " in call]
+    assert "acked=45 lost=0" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+async def test_a_repeated_question_gets_the_first_answer(tmp_path, monkeypatch):
+    monkeypatch.setattr(questions, "FOLDER", tmp_path)
+    with subprocess.Popen(questions.ask_command("pauses-0")) as disconnected:
+        assert await questions.next_question() == "pauses-0"
+        disconnected.kill()
+    questions.answer("pauses-0", Pauses(9, 0, 0.25, 0.5))
+    printed = await asyncio.to_thread(subprocess.check_output, questions.ask_command("pauses-0"))
+    assert msgspec.json.decode(printed, type=Pauses) == Pauses(9, 0, 0.25, 0.5)
+    (tmp_path / "verdict.question").touch()
+    assert await questions.next_question() == questions.VERDICT
 
 
 def test_pauses_count_records_that_still_wait():
