@@ -111,8 +111,9 @@ format: $(READY) ## format the sources for `make check`
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-generate: proto ## regenerate holdfast/v1, the calls of the sync client, and docs/reference
+generate: proto ## regenerate holdfast/v1, the calls of the sync client, docs/reference, and the PrometheusRule
 	$(BIN)/python scripts/blocking.py
+	$(BIN)/python scripts/prometheus_rule.py
 	$(BIN)/python -m scripts.reference
 
 proto: $(READY) ### regenerate holdfast/v1 from proto/

@@ -31,7 +31,8 @@ def commands(heading: str) -> list[list[str]]:
     """Return the arguments of each kubectl command that the manual prints under a heading."""
     page = (_ROOT / "docs/operate/kubernetes.md").read_text().replace("\\\n", "")
     section = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return [shlex.split(line, comments=True) for line in re.findall(r"^    kubectl (.*)", section, re.M)]
+    lines = re.findall(r"^    kubectl (.*?)(?: &&)?$", section, re.M)
+    return [shlex.split(line, comments=True) for line in lines]
 
 
 class Steps:

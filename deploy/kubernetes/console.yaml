@@ -51,6 +51,12 @@ spec:
             - { name: HOLDFAST_ENDPOINTS, value: "holdfast:7450,holdfast-brokers:7450" }
           ports:
             - { name: http, containerPort: 7480 }
+          # On a busy node, the start can take longer than the liveness probe allows.
+          startupProbe:
+            httpGet: { port: http, path: /healthz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 300
           readinessProbe:
             httpGet: { port: http, path: /healthz }
             timeoutSeconds: 5

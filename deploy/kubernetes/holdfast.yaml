@@ -69,7 +69,8 @@ spec:
   serviceName: holdfast-brokers
   # To change the number, follow docs/operate/kubernetes.md: scaling alone changes no members.
   replicas: 3
-  # One broker alone never becomes ready, so all start at once. Updates still replace one pod at a time.
+  # One broker alone never becomes ready, so all start at once. An update replaces one pod at a time, but most
+  # versions of Kubernetes then ignore whether the other pods are ready. Check all brokers first, as the manual does.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -193,7 +194,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           # This check passes when the broker votes, has caught up and has reached the other brokers.
-          # Updates and evictions wait for it.
+          # An eviction waits until all other pods pass it, but an update may wait only for the pods that it has replaced.
           readinessProbe:
             grpc: { port: 7450, service: readiness }
             periodSeconds: 2

@@ -7,6 +7,7 @@ their volumes.
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -15,6 +16,7 @@ import warnings
 import httpx
 import pytest
 import yaml
+from cryptography import x509
 
 import holdfast
 from holdfast.chaos.ports import free_ports
@@ -25,7 +27,11 @@ from holdfast.text.sizes import parse_size
 from .kit import ROOT, Process
 
 OVERLAYS = ROOT / "deploy/kustomize"
-FILES = [OVERLAYS / "worker/worker.yaml", *sorted((ROOT / "deploy/kubernetes").glob("*.yaml"))]
+FILES = [
+    *(OVERLAYS / f"{name}/{name}.yaml" for name in ("worker", "backup", "network-policy")),
+    *sorted((ROOT / "deploy/kubernetes").glob("*.yaml")),
+]
+MANUAL = (ROOT / "docs/operate/kubernetes.md").read_text()
 OBJECTS = [each for file in FILES for each in yaml.safe_load_all(file.read_text())]
 BY_NAME = {(each["kind"], each["metadata"]["name"]): each for each in OBJECTS}
 STATEFUL_SET = BY_NAME["StatefulSet", "holdfast"]["spec"]
@@ -247,6 +253,65 @@ def test_maintenance_stops_only_the_named_pod():
     assert waiting.returncode == 1
 
 
+@pytest.mark.parametrize("heading", ["Update", "Restart", "Vacuum"])
+def test_pasted_commands_stop_no_broker_while_another_is_unready(heading):
+    section = MANUAL.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    lines = "\n".join(re.findall(r"^    (kubectl .*)", section, re.M))
+    kubectl = 'kubectl() { echo "$*"; case "$*" in *"cluster status --wait") return $UNREADY ;; esac; }\n'
+    for unready in (0, 1):
+        calls = subprocess.check_output(["sh", "-c", f"UNREADY={unready}\n{kubectl}{lines}\ntrue"], text=True)
+        assert bool(re.search(r"^(apply|rollout restart|delete pod) ", calls, re.M)) != bool(unready)
+
+
+@pytest.mark.slow
+def test_the_manuals_certificate_names_the_services_and_the_pods(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (line,) = re.findall(r"^    holdfast (security init .*)", MANUAL.replace("\\\n", ""), re.M)
+    assert run(shlex.split(line)) == 0
+    pem = (tmp_path / "holdfast-security/brokers/holdfast/tls.crt").read_bytes()
+    extensions = x509.load_pem_x509_certificate(pem).extensions
+    names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    domains = ("", ".default.svc", ".default.svc.cluster.local")
+    wanted = {service + domain for service in ("holdfast", "holdfast-brokers") for domain in domains}
+    assert set(names.get_values_for_type(x509.DNSName)) >= wanted | {"*.holdfast-brokers.default.svc"}
+
+
+@pytest.mark.slow
+def test_the_prometheus_rule_has_the_current_alerts():
+    rule = yaml.safe_load((OVERLAYS / "monitoring/rules.yaml").read_text())
+    alerts = yaml.safe_load((ROOT / "docs/telemetry/alerts.yml").read_text())
+    assert rule["spec"] == alerts, "run `make generate`"
+
+
+def test_the_pod_monitor_scrapes_the_brokers_as_the_job_of_the_rules():
+    monitor = yaml.safe_load((OVERLAYS / "monitoring/pod-monitor.yaml").read_text())["spec"]
+    labels = STATEFUL_SET["template"]["metadata"]["labels"]
+    assert monitor["selector"]["matchLabels"] == labels
+    jobs = re.findall(r'job="(.*?)"', (OVERLAYS / "monitoring/rules.yaml").read_text())
+    assert set(jobs) == {labels[monitor["jobLabel"]]}
+    (endpoint,) = monitor["podMetricsEndpoints"]
+    assert {"name": endpoint["port"], "containerPort": 9464} in CONTAINER["ports"]
+
+
+@pytest.mark.parametrize(("kind", "name"), [("StatefulSet", "holdfast"), ("Deployment", "holdfast-console")])
+def test_the_network_policy_has_one_rule_for_each_port(kind, name):
+    pod, policy = BY_NAME[kind, name]["spec"]["template"], BY_NAME["NetworkPolicy", name]["spec"]
+    assert policy["podSelector"]["matchLabels"] == pod["metadata"]["labels"]
+    sources = {port["port"]: rule["from"] for rule in policy["ingress"] for port in rule["ports"]}
+    assert set(sources) == {port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
+    if kind == "StatefulSet":
+        assert sources[7451] == [{"podSelector": policy["podSelector"]}]
+
+
+@pytest.mark.slow
+def test_the_cron_jobs_backup_verifies(endpoint, tmp_path):
+    job = BY_NAME["CronJob", "holdfast-backup"]["spec"]["jobTemplate"]["spec"]
+    (container,) = job["template"]["spec"]["containers"]
+    place = str(tmp_path / "backups")
+    assert run([*(each.replace("$(BACKUP_URL)", place) for each in container["args"]), "-e", endpoint]) == 0
+    assert run(["backup", "verify", place]) == 0
+
+
 def test_the_secure_overlay_replaces_every_probe():
     patch = yaml.safe_load((OVERLAYS / "secure/brokers.yaml").read_text())
     (container,) = patch["spec"]["template"]["spec"]["containers"]
@@ -277,7 +342,7 @@ def test_the_console_passes_its_probes_without_brokers(tmp_path):
         console.start()
         console.wait_for_log("console: http")
         with httpx.Client(base_url=f"http://{console.address}", trust_env=False, timeout=30) as client:
-            for probe in ("readinessProbe", "livenessProbe"):
+            for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
                 # The kubelet names the pod's address as the host.
                 client.get(
                     container[probe]["httpGet"]["path"], headers={"Host": "192.0.2.7:7480"}

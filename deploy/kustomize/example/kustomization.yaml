@@ -4,6 +4,11 @@ kind: Kustomization
 resources:
   # For TLS and permissions, name ../secure instead.
   - ../../kubernetes
+components:
+  # - ../monitoring
+  # - ../network-policy
+  # With ../secure, name ../secure-backup instead.
+  # - ../backup
 images:
   - { name: holdfast, newName: registry.example.com/holdfast, newTag: 0.8.0 }
 replicas:

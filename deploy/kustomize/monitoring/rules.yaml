@@ -1,0 +1,444 @@
+# `make generate` writes this file from docs/telemetry/alerts.yml. Do not edit it.
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: holdfast
+spec:
+  # Alert rules for one Holdfast cluster, scraped as the job "holdfast". Adjust the thresholds to your load.
+  # Each alert has a finding of `holdfast doctor`. Its runbook_url is a path in Holdfast's repository.
+  groups:
+    - name: holdfast
+      rules:
+        # Service discovery drops a broker that has no address, so the rule also counts the targets that vote.
+        # The range bridges a rolling restart, during which some broker is always missing.
+        - alert: HoldfastBrokerDown
+          expr: >-
+            up{job="holdfast"} == 0
+            or count(
+              max_over_time(up{job="holdfast"}[2m]) unless on (instance) last_over_time(holdfast_voter[2m]) == 0
+            ) < max(holdfast_cluster_voters)
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: '{{ with $labels.instance }}Broker {{ . }} does not answer{{ else }}A broker is missing from the targets of Prometheus{{ end }}'
+            description: 'The cluster keeps working while a majority of its brokers is up. Start the broker that "holdfast cluster status" names.'
+            runbook_url: docs/operate/on-call.md#holdfastbrokerdown
+
+        - alert: HoldfastNoLeader
+          expr: max(holdfast_leader) < 1 or absent(holdfast_leader)
+          # Wait for two scrapes, because a single scrape can fall into a start or an election.
+          for: 30s
+          labels: {severity: critical}
+          annotations:
+            summary: 'The cluster has no leader, so no records are published or delivered'
+            description: 'Start a majority of the brokers, and check the network between them.'
+            runbook_url: docs/operate/on-call.md#holdfastnoleader
+
+        - alert: HoldfastBrokerCutOff
+          expr: holdfast_has_leader == 0 and on () max(holdfast_leader) == 1
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Broker {{ $labels.instance }} cannot reach the leader'
+            description: 'Check the network between the peer ports of the brokers. The log of this broker names those that it cannot reach.'
+            runbook_url: docs/operate/on-call.md#holdfastbrokercutoff
+
+        # A rolling restart may change the leader once for each broker.
+        - alert: HoldfastLeaderChanges
+          expr: round(max(increase(holdfast_leader_changes_total[10m]))) > clamp_min(max(holdfast_cluster_voters), 3)
+          labels: {severity: warning}
+          annotations:
+            summary: 'The leader has changed {{ $value | printf "%.0f" }} times in 10 minutes'
+            description: 'Look for slow disks, busy processors and lost packets.'
+            runbook_url: docs/operate/on-call.md#holdfastleaderchanges
+
+        - alert: HoldfastFollowerBehind
+          expr: max by (peer) (holdfast_follower_lag) > 10000
+          for: 2m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Broker {{ $labels.peer }} is {{ $value | printf "%.0f" }} log entries behind the leader'
+            description: 'The broker is down, is catching up, or has a slow disk or network.'
+            runbook_url: docs/operate/on-call.md#holdfastfollowerbehind
+
+        - alert: HoldfastStandbyBehind
+          expr: max by (peer) (holdfast_standby_lag_seconds) > 30
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Standby {{ $labels.peer }} is {{ $value | humanizeDuration }} behind the leader'
+            description: 'A loss of the active site would lose the records of that time. Check the standby and the network between the sites.'
+            runbook_url: docs/operate/on-call.md#holdfaststandbybehind
+
+        # The range is shorter than the wait, so a single failed request raises no alert.
+        - alert: HoldfastArchiveFails
+          expr: >-
+            max by (instance) (holdfast_archive_failing == 1
+            or increase(holdfast_archive_requests_total{outcome="failed"}[4m]) > 0)
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Broker {{ $labels.instance }} cannot use the archive'
+            description: 'Old records stay on the disks, or their readers wait. For the cause, run: holdfast archive status'
+            runbook_url: docs/operate/on-call.md#holdfastarchivefails
+
+        - alert: HoldfastArchiveDamaged
+          expr: max(holdfast_archive_damaged_objects) > 0
+          labels: {severity: critical}
+          annotations:
+            summary: 'Objects of the archive are missing or damaged'
+            description: 'Their records cannot be read, and backups and erases may fail. Run: holdfast archive verify'
+            runbook_url: docs/operate/on-call.md#holdfastarchivedamaged
+
+        - alert: HoldfastArchiveBehind
+          expr: max by (topic) (holdfast_archive_lag_seconds) > 7200
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for the archive'
+            description: 'Old records stay on the disks of the brokers. If the waiting bytes do not fall, check the store. Run: holdfast archive status'
+            runbook_url: docs/operate/on-call.md#holdfastarchivebehind
+
+        # The range bridges a change of leader. An erase may wait five minutes for an interrupted upload.
+        - alert: HoldfastEraseStuck
+          expr: max(max_over_time(holdfast_erase_waiting[3m])) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: 'An erase cannot finish'
+            description: 'The records or their bytes remain. For the cause, run: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfasterasestuck
+
+        # The range remembers a backup that restarted brokers have forgotten. The alert ends after a week.
+        - alert: HoldfastBackupStopped
+          expr: time() - max(max_over_time(holdfast_backup_last_timestamp_seconds[7d])) > 26 * 3600 < 7 * 86400
+          labels: {severity: warning}
+          annotations:
+            summary: 'The last backup was stored {{ $value | humanizeDuration }} ago'
+            description: 'Take a backup at least daily. If a job does so, its log says why it fails.'
+            runbook_url: docs/operate/on-call.md#holdfastbackupstopped
+
+        - alert: HoldfastCertificateExpires
+          expr: min by (holder) (holdfast_certificate_remaining_seconds) < 14 * 86400
+          labels: {severity: warning}
+          annotations:
+            summary: 'The certificate of a {{ $labels.holder }} expires in {{ $value | humanizeDuration }}'
+            description: 'Renew it, or connections will fail. To see whose it is, run as an administrator: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfastcertificateexpires
+
+        - alert: HoldfastStorageFull
+          expr: holdfast_storage_writable == 0
+          labels: {severity: critical}
+          annotations:
+            summary: 'Publishes are refused because the storage is full'
+            description: 'Raise quota_bytes, free disk space, set a retention or delete topics.'
+            runbook_url: docs/operate/on-call.md#holdfaststoragefull
+
+        - alert: HoldfastStorageNearlyFull
+          expr: >-
+            (holdfast_storage_disk_free_bytes < 5e9
+            and holdfast_storage_disk_free_bytes < holdfast_storage_quota_bytes - holdfast_storage_used_bytes)
+            or holdfast_storage_used_bytes / holdfast_storage_quota_bytes > 0.8
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Broker {{ $labels.instance }} is running out of storage'
+            description: 'Add space, or shorten the retention of the largest topics. To see whether the disk or quota_bytes is the limit, run: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfaststoragenearlyfull
+
+        - alert: HoldfastPublishRefused
+          expr: sum by (reason) (rate(holdfast_rejections_total{call="publish"}[5m])) > 0.1
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Publishes are refused: {{ $labels.reason }}'
+            description: 'The errors of the publishers say what to do. Check their quotas too, with: holdfast quota list'
+            runbook_url: docs/operate/on-call.md#holdfastpublishrefused
+
+        - alert: HoldfastPublishSlow
+          expr: histogram_quantile(0.99, sum by (le) (rate(holdfast_publish_duration_seconds_bucket[5m]))) > 0.5
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'The slowest 1 % of publishes take longer than {{ $value | humanizeDuration }}'
+            description: 'Move other work off the disks and processors of the brokers, and check the network between them.'
+            runbook_url: docs/operate/on-call.md#holdfastpublishslow
+
+        - alert: HoldfastBacklogFull
+          expr: holdfast_topic_backlog_used >= 1
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: 'Publishes to {{ $labels.topic }} are refused because group {{ $labels.group }} is too far behind'
+            description: 'The group has reached its backlog limit. Fix or add workers, or raise the limit.'
+            runbook_url: docs/operate/on-call.md#holdfastbacklogfull
+
+        # The alerts about lag use this age, which leaves out running jobs, planned retries, pauses and rate limits.
+        # Brokers before release 0.8 export only the plain age. For a group that a cron job polls, record
+        # holdfast:group_allowed_delay_seconds, as docs/operate/monitoring.md shows.
+        - record: holdfast:group_overdue_seconds
+          expr: >-
+            max by (group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
+            unless max by (group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
+            < on (group) group_left max by (group) (holdfast:group_allowed_delay_seconds)
+
+        # A group that is polled with Receive has no members, so the rule spares one whose records run, settle or are stuck.
+        - alert: HoldfastGroupWithoutMembers
+          expr: >-
+            max by (group) (holdfast:group_overdue_seconds) > 60
+            and on (group) holdfast_group_members == 0
+            unless on (group) holdfast_group_running > 0
+            unless on (group) rate(holdfast_settle_acks_total[1m]) > 0
+            unless on (group) rate(holdfast_settle_nacks_total[1m]) > 0
+            unless on (group) (holdfast_group_stuck > 0 unless on (group) max_over_time(holdfast_group_members[1d]) > 0)
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: 'Group {{ $labels.group }} has no members, and a record has waited for {{ $value | humanizeDuration }}'
+            description: 'Start the workers of the group, or delete the group if nobody needs it. If a cron job polls it, allow it a delay.'
+            runbook_url: docs/operate/on-call.md#holdfastgroupwithoutmembers
+
+        # A few records behind a stuck key are no reason to wake anybody.
+        - alert: HoldfastGroupStandsStill
+          expr: >-
+            max by (group) (holdfast:group_overdue_seconds) > 60
+            unless on (group) holdfast_group_running > 0
+            unless on (group) rate(holdfast_settle_acks_total[2m]) > 0
+            unless on (group) ALERTS{alertname="HoldfastGroupWithoutMembers"}
+            unless on (group) (holdfast_group_stuck > 0 and on (group) sum by (group) (holdfast_group_lag) < 100)
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: 'Group {{ $labels.group }} makes no progress, and a record has waited for {{ $value | humanizeDuration }}'
+            description: 'No worker runs or settles its records. For the cause, run: holdfast group describe {{ $labels.group }}'
+            runbook_url: docs/operate/on-call.md#holdfastgroupstandsstill
+
+        # The range bridges the attempts of a failing record, and a change of leader.
+        - alert: HoldfastKeyStuck
+          expr: >-
+            max by (group, topic) (max_over_time(holdfast_group_stuck[1m])) > 0
+            unless on (group) ALERTS{alertname="HoldfastGroupWithoutMembers", alertstate="firing"}
+          for: 3m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Records of {{ $labels.topic }} are stuck in group {{ $labels.group }}'
+            description: 'They keep failing, are parked or hang, and may hold back later records. For the cause, run: holdfast group retries {{ $labels.group }}'
+            runbook_url: docs/operate/on-call.md#holdfastkeystuck
+
+        # The wait is longer than those above, so that an alert that names the cause fires instead.
+        - alert: HoldfastGroupLate
+          expr: >-
+            holdfast:group_overdue_seconds > 300
+            unless on (group) ALERTS{alertname=~"HoldfastGroupWithoutMembers|HoldfastGroupStandsStill", alertstate="firing"}
+            unless on (group, topic) ALERTS{alertname="HoldfastKeyStuck", alertstate="firing"}
+          for: 4m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}'
+            description: 'To see what its records wait for, and whether more workers would help, run: holdfast group describe {{ $labels.group }}'
+            runbook_url: docs/operate/on-call.md#holdfastgrouplate
+
+        - alert: HoldfastTimersOverdue
+          expr: max by (topic) (holdfast_timers_overdue_seconds) > 60
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Delayed or scheduled records of topic {{ $labels.topic }} are {{ $value | humanizeDuration }} late'
+            description: 'The log of the leader has the cause. Free space, or let a group at its backlog limit catch up.'
+            runbook_url: docs/operate/on-call.md#holdfasttimersoverdue
+
+        - alert: HoldfastDelayedNearlyFull
+          expr: sum(max by (topic) (holdfast_timers_waiting)) > 800000
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'The cluster holds {{ $value }} delayed records; its limit is 1,000,000'
+            description: 'At the limit, further delayed records are refused. Cancel those that you do not need.'
+            runbook_url: docs/operate/on-call.md#holdfastdelayednearlyfull
+
+        - alert: HoldfastLimitNearlyReached
+          expr: max by (limit) (holdfast_limit_used) >= 0.8
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'The cluster uses {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}'
+            description: 'At the limit, the cluster refuses to add more. For the remedy, run: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfastlimitnearlyreached
+
+        # Planned retries are no failures, and a share of fewer than 20 attempts says little.
+        - alert: HoldfastRetryStorm
+          expr: >-
+            sum by (group) (
+              rate(holdfast_settle_nacks_total[5m]) - rate(holdfast_settle_postponed_total[5m])
+              or rate(holdfast_settle_nacks_total[5m])
+            )
+            > 0.2 * clamp_min(sum by (group) (rate(holdfast_deliver_records_total[5m])), 20 / 300)
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'More than 20 % of the attempts in group {{ $labels.group }} fail'
+            description: 'Check the handler and the services that it calls. For the errors, run: holdfast group retries {{ $labels.group }}'
+            runbook_url: docs/operate/on-call.md#holdfastretrystorm
+
+        - alert: HoldfastDeadLetters
+          # The counter of a group that fails before its first scrape begins above 0, and shows no increase.
+          expr: >-
+            sum by (group) (increase(holdfast_dead_letters_total[5m])) > 0
+            or sum by (group) (
+              holdfast_dead_letters_total unless max_over_time(holdfast_dead_letters_total[1h] offset 5m)
+            ) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: 'Records of group {{ $labels.group }} became dead letters'
+            description: '"holdfast group describe {{ $labels.group }}" names the dead-letter topic. List the dead letters with: holdfast dead-letter list DEAD_TOPIC'
+            runbook_url: docs/operate/on-call.md#holdfastdeadletters
+
+        - alert: HoldfastRecordsLostToRetention
+          # The counter appears with the first loss, above 0, and then shows no increase.
+          expr: >-
+            sum by (group, topic) (increase(holdfast_retention_unhandled_total[15m])) > 0
+            or sum by (group, topic) (
+              holdfast_retention_unhandled_total unless max_over_time(holdfast_retention_unhandled_total[1h] offset 15m)
+            ) > 0
+          labels: {severity: critical}
+          annotations:
+            summary: 'Retention removed records of {{ $labels.topic }} that group {{ $labels.group }} had not handled'
+            description: 'Raise the retention of the topic or add workers. Delete the group if nobody uses it.'
+            runbook_url: docs/operate/on-call.md#holdfastrecordslosttoretention
+
+        - alert: HoldfastDeadLettersWait
+          # A new leader reports this gauge after a short gap, which must not restart the one-day wait.
+          expr: max by (topic) (max_over_time(holdfast_dead_letters_waiting[10m])) > 0
+          for: 1d
+          labels: {severity: info}
+          annotations:
+            summary: '{{ $value }} dead letters have waited in {{ $labels.topic }} for a day'
+            description: 'Redrive or discard the dead letters.'
+            runbook_url: docs/operate/on-call.md#holdfastdeadletterswait
+
+        - alert: HoldfastDamagedRows
+          expr: sum by (instance) (holdfast_storage_damage_found_total) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: 'Broker {{ $labels.instance }} has found {{ $value }} damaged rows on its disk'
+            description: 'Read its log. If it cannot repair its data, start all other brokers, and give it an empty disk when it has exited.'
+            runbook_url: docs/operate/on-call.md#holdfastdamagedrows
+
+        - alert: HoldfastOpenFiles
+          expr: holdfast_open_files / holdfast_open_files_limit > 0.8
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Broker {{ $labels.instance }} uses more than 80 % of its limit of open files'
+            description: 'Near the limit, the broker closes new connections. Raise the limit, or find the program that opens too many clients.'
+            runbook_url: docs/operate/on-call.md#holdfastopenfiles
+
+        # The counter appears with the first jump, above 0, and then shows no increase.
+        - alert: HoldfastClockJumped
+          expr: >-
+            increase(holdfast_clock_jumps_total[10m]) > 0
+            or (holdfast_clock_jumps_total unless max_over_time(holdfast_clock_jumps_total[1h] offset 10m)) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: 'The wall clock of broker {{ $labels.instance }} has jumped'
+            description: 'Correct the clock. After a large jump ahead, retention ignores the jump only for maintenance.clock_jump_wait_ms.'
+            runbook_url: docs/operate/on-call.md#holdfastclockjumped
+
+        - alert: HoldfastLogClockAhead
+          expr: holdfast_clock_ahead_seconds > 300
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: 'New records are stamped {{ $value | humanizeDuration }} ahead of the clock of broker {{ $labels.instance }}'
+            description: 'Check the clocks of all brokers, then run: holdfast cluster rewind-clock'
+            runbook_url: docs/operate/on-call.md#holdfastlogclockahead
+
+        # The series begins with the first failures, which increase() does not see.
+        - alert: HoldfastFilterFails
+          expr: >-
+            sum by (group) (
+            increase(holdfast_group_skipped_total{reason="filter_error"}[15m]) > 0
+            or (holdfast_group_skipped_total{reason="filter_error"} > 0
+            unless holdfast_group_skipped_total{reason="filter_error"} offset 15m))
+          labels: {severity: warning}
+          annotations:
+            summary: 'The filter of group {{ $labels.group }} failed on about {{ $value | humanize }} records, which were not delivered'
+            description: 'For the last error and its cure, run: holdfast group describe {{ $labels.group }}'
+            runbook_url: docs/operate/on-call.md#holdfastfilterfails
+
+        # A broker keeps an old report after its relay has moved to another broker, so the lowest age counts.
+        # The series without a topic comes from the relay's own process.
+        - alert: HoldfastOutboxLate
+          expr: max by (table) (min without (instance) (holdfast_outbox_oldest_row_seconds)) > 300
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: 'A row of outbox {{ $labels.table }} has not been published for {{ $value | humanizeDuration }}'
+            description: 'Run holdfast doctor, and read the log of the relay.'
+            runbook_url: docs/operate/on-call.md#holdfastoutboxlate
+
+        # The first part uses the relay's own metric, if it has one. The second asks the brokers, and the third
+        # remembers a relay that restarted brokers have forgotten. The alert ends after a day.
+        - alert: HoldfastRelayMissing
+          expr: >-
+            (count by (job, table) (last_over_time(holdfast_outbox_oldest_row_seconds{topic=""}[1d]))
+            unless count by (job, table) (holdfast_outbox_oldest_row_seconds{topic=""}))
+            or on (table) min by (table) (holdfast_outbox_unread_seconds) > 60
+            or on (table) (min by (table) (min_over_time(holdfast_outbox_unread_seconds[1d])) < 60
+            unless on (table) holdfast_outbox_unread_seconds and on () holdfast_leader == 1)
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: 'No relay {{ with $labels.job }}of {{ . }} {{ end }}reads outbox {{ $labels.table }}'
+            description: 'Start the relay. If it runs, its log says why it cannot read the database.'
+            runbook_url: docs/operate/on-call.md#holdfastrelaymissing
+
+        - alert: HoldfastRouteWaits
+          expr: max by (route) (holdfast_route_waiting) == 1
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'Route {{ $labels.route }} is blocked and copies no records'
+            description: 'Remove the cause before retention removes records that are not copied yet. Run: holdfast route describe {{ $labels.route }}'
+            runbook_url: docs/operate/on-call.md#holdfastroutewaits
+
+        # The counts are replicated, and each leader shows them under its own instance.
+        - alert: HoldfastRouteErrors
+          expr: >-
+            max by (route) (holdfast_route_errors_total) > 0
+            unless max by (route) (holdfast_route_errors_total)
+            == max by (route) (max_over_time(holdfast_route_errors_total[5m] offset 10m))
+          labels: {severity: warning}
+          annotations:
+            summary: 'Route {{ $labels.route }} could not copy some records'
+            description: 'Fix the route or the publisher. For the last error, run: holdfast route describe {{ $labels.route }}'
+            runbook_url: docs/operate/on-call.md#holdfastrouteerrors
+
+        - alert: HoldfastRouteMissed
+          expr: >-
+            max by (route) (holdfast_route_missed_total) > 0
+            unless max by (route) (holdfast_route_missed_total)
+            == max by (route) (max_over_time(holdfast_route_missed_total[5m] offset 10m))
+          labels: {severity: critical}
+          annotations:
+            summary: 'Retention removed records before route {{ $labels.route }} read them'
+            description: 'Publish those records again, and increase the retention of the source topics.'
+            runbook_url: docs/operate/on-call.md#holdfastroutemissed
+
+        - alert: HoldfastReplayWaits
+          expr: max by (replay, group) (holdfast_named_replay_waiting) == 1
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'No worker of group {{ $labels.group }} accepts replay {{ $labels.replay }}'
+            description: 'Start a worker whose handler has on_replay=, or cancel the replay.'
+            runbook_url: docs/operate/on-call.md#holdfastreplaywaits
+
+        # The alert ends when the replay is cancelled.
+        - alert: HoldfastReplayMissed
+          expr: max by (replay, group) (holdfast_named_replay_missed) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: 'Retention removed records before replay {{ $labels.replay }} delivered them'
+            description: 'A backup may still have the records. Cancel the replay to end this alert.'
+            runbook_url: docs/operate/on-call.md#holdfastreplaymissed
