@@ -393,7 +393,7 @@ class DeadlineExceededError(HoldfastError):
 
 
 class StorageError(HoldfastError):
-    """Stored data is damaged, has another format, or does not belong here."""
+    """Stored data is damaged, has another format, or belongs elsewhere."""
 
     reason = "STORAGE"
     code = "DATA_LOSS"

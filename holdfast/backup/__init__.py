@@ -61,13 +61,14 @@ def prune(place: Location, *, keep: Duration, dry_run: bool = False) -> Pruned:
     """Remove old backup points, and the files that only they need.
 
     Args:
-        place: of the backup. No backup into an object store may run meanwhile; a directory is locked.
-        keep: the time before the newest point that stays restorable, in seconds or as a timedelta.
+        place: the backup's location. A directory is locked during the call. An object store is not, so run no
+            backup into it meanwhile.
+        keep: how far back from the newest point a restore must stay possible.
         dry_run: only return what would be removed.
 
     Raises:
         FailedPreconditionError: a backup into the directory is running.
-        StorageError: there is no backup, it is damaged, or the place refuses to delete.
+        StorageError: there is no backup, it is damaged, or a deletion was refused.
     """
     from holdfast.backup import pruning  # noqa: PLC0415
     from holdfast.client.model.times import duration_us  # noqa: PLC0415
@@ -94,7 +95,7 @@ def restore(
     """Fill a new data directory for one broker, the first of a new cluster.
 
     Args:
-        place: of the backup.
+        place: the backup's location.
         data_dir: a directory that is empty or does not exist yet.
         index: the log index to restore. The default is the newest in the backup.
         time: the time to go back to, with a time zone, or in microseconds since the Unix epoch.
@@ -109,8 +110,8 @@ def restore(
     Raises:
         StorageError: the backup is damaged or incomplete, or lacks the index or the time.
         StorageFullError: the disk has no space for the data.
-        DataDirectoryError: the directory holds something else.
-        ConfigurationError: ``archive`` is required.
+        DataDirectoryError: the directory holds other files.
+        ConfigurationError: ``archive`` is required but missing.
         FailedPreconditionError: ``archive`` is not empty.
     """
     require_broker_system("a restore")

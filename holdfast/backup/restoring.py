@@ -130,8 +130,8 @@ def restore(
     Raises:
         StorageError: the backup is incomplete or damaged, or lacks the index or the time.
         StorageFullError: no room for the data.
-        DataDirectoryError: the directory holds something else.
-        ConfigurationError: ``archive`` is required.
+        DataDirectoryError: the directory holds other files.
+        ConfigurationError: ``archive`` is required but missing.
         FailedPreconditionError: ``archive`` is not empty.
     """
     if index is not None and time is not None:

@@ -66,7 +66,7 @@ class NewRecord:
     Attributes:
         timestamp_us: the event time. The default is the time of the request.
         partition: the default is the appender's partition, or else that of the key.
-        line: where the record was read, for the message if it is refused.
+        line: the record's line in the input, for error messages.
     """
 
     value: bytes
@@ -91,11 +91,11 @@ class Appender:
         source: the name of the input, for messages.
         timeout: how long to try each request.
         headers: are added to every record.
-        partition: for every record that names none. The default is the partition of the key.
-        priority: of every record. The default is the topic's.
+        partition: the partition for records that name none. By default, the key decides.
+        priority: the records' priority. The default is the topic's.
 
     Attributes:
-        done: the number of records, from the first one, that are stored.
+        done: the number of records stored so far.
         doubtful: the number of records after these that may or may not be stored.
         repeated: how many of ``done`` had been stored before under their idempotency keys.
     """
@@ -133,10 +133,10 @@ class Appender:
         return self._client._connected
 
     async def append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
-        """Store records in their order, and return the places of the new ones.
+        """Store records in their order, and return the positions of the new ones.
 
         Raises:
-            FailedPreconditionError: an earlier call has left records in doubt.
+            FailedPreconditionError: an earlier call's outcome is unknown.
             HoldfastError: a record was refused, and the message names its line; or brokers did not answer.
         """
         work = partial(self._append, list(records))

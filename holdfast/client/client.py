@@ -218,8 +218,8 @@ class Client(
                 record, and the client removes those that mark it as redriven.
             timestamp: the event time, as a datetime with a time zone or as microseconds since the Unix epoch.
                 The default is now.
-            timeout: the seconds to wait; the default is ``delivery_timeout``. After a shorter timeout, the
-                record may still be stored.
+            timeout: the seconds to wait; the default is ``delivery_timeout``. If a shorter timeout expires,
+                the record may still be stored.
             idempotency_key: up to 256 bytes. If the topic has seen this key within its
                 ``idempotency_ttl_ms``, nothing is stored, and the ``Ack`` has the first record's position and
                 ``duplicate`` set. Records with idempotency keys keep their order within a topic and priority,
@@ -236,8 +236,8 @@ class Client(
 
         Raises:
             InvalidArgumentError: an argument has the wrong type, or a value has no form in JSON.
-            RecordTooLargeError: the record exceeds a limit that the client has just read. Otherwise, the
-                brokers refuse such a record.
+            RecordTooLargeError: the record exceeds a limit that the client has recently read. Otherwise, the
+                future fails instead.
             ClosedError: the client is not open.
             FailedPreconditionError: the client was opened in another event loop; nothing is stored.
         """
@@ -312,7 +312,7 @@ class Client(
         """Wait until every record given to the client is acknowledged or has failed.
 
         Raises:
-            HoldfastError: a record given to ``send`` since the last flush was lost; the first such error.
+            HoldfastError: the first error of a record given to ``send`` since the last flush.
         """
         await self._open_session().producers.flush()
 
@@ -354,8 +354,8 @@ class Client(
 
         Args:
             timeout: the seconds to retry, up to 50. The default is ``delivery_timeout``.
-            refuse_partial_repeat: if known idempotency keys would leave only a part of the transaction to do,
-                do nothing and raise ``DuplicateKeysError``. Brokers before release 0.5 ignore this.
+            refuse_partial_repeat: if duplicate idempotency keys would skip only part of the transaction,
+                commit nothing and raise ``DuplicateKeysError``. Brokers before release 0.5 ignore this.
 
         Raises:
             ClosedError: the client is not open.
@@ -480,7 +480,8 @@ def connect(
         lifespan: a function that takes the client and returns a context manager. ``run`` enters it before the
             handlers start, and leaves it after they have stopped. Handlers get its value as
             ``Context.state``. A test can assign another function to the client's attribute ``lifespan``.
-        around: as in ``subscriber``, but for all handlers of the client. It encloses a handler's own.
+        around: as in ``subscriber``, but for all handlers of the client. It encloses a handler's own
+            ``around``.
 
     Raises:
         InvalidArgumentError: an endpoint or option is invalid.

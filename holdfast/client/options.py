@@ -71,23 +71,24 @@ class ClientOptions:
         when_refused: what happens to records that a broker refuses because of overload, a quota or a backlog
             limit. "wait" retries them after the delay that the broker names, until ``delivery_timeout``.
             "fail" raises ``OverloadedError`` at once, also for new records until that delay has passed.
-        retry_budget: the retries that each response earns, 0 to 1. Each second earns 10 more. With none left,
-            a retry waits up to 5 s, so that failures do not multiply the load.
+        retry_budget: the retries that each response adds to the client's budget, 0 to 1. Each second adds 10
+            more. If the budget is empty, a retry waits up to 5 s, so that failures do not multiply the load.
         breaker_failures: the number of consecutive failures after which the client avoids a broker for 0.5 to
             10 s, if another broker is available. 0 turns this off.
-        timeout: seconds forevery other call, unless the call says otherwise.
+        timeout: the default timeout of all other calls, in seconds.
         connect_timeout: seconds to find the first broker.
         compression: "none" or "zstd". Compression pays off for batches of about 1 KiB or more.
         trace_context: if the program has set up OpenTelemetry, the client creates a span for each publish and
             puts its W3C context into the record's headers. Handler calls are children of that span. With
-            "links", they start their own traces and link to it. False turns both off.
+            "links", handler calls start their own traces and link to that span. False turns off the spans and
+            the header.
         propagate_unsampled: whether records also carry the context of an unsampled trace, so that you can
             find them by its id. False saves 66 bytes for each such record, and part of the time that tracing
             takes.
         discover: whether to learn the other brokers' addresses from the cluster. Turn it off if the client
             cannot reach those addresses.
         ca: a PEM file of the certificate authorities to trust; the default is the public authorities. The
-            client uses TLS if ``ca``, ``cert`` or ``token`` is given. It reads files again when they change.
+            client uses TLS if ``ca``, ``cert`` or ``token`` is given. It reloads changed files.
         cert: a PEM file with the client's certificate chain.
         key: the file with the certificate's private key.
         token: a token that identifies the client, instead of a certificate.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class WorkerState(Enum):
-    """Says whether a worker can begin calls. If its handlers differ, the later state counts.
+    """Says whether a worker can begin calls. If its handlers differ, the state listed last applies.
 
     Attributes:
         is_live: a restart would not help, so `/healthz` answers 200.

@@ -102,7 +102,7 @@ class Condition(Expression[bool]):
         holdfast.Condition("headers.region == 'eu' && json.cents >= 10000").matches(record)
 
     Args:
-        field: the name by which an error refers to the text.
+        field: the name for the condition in error messages.
 
     Raises:
         InvalidArgumentError: the text has a mistake. ``metadata["column"]`` says where, counted from 1.
@@ -123,7 +123,7 @@ class Condition(Expression[bool]):
         return _NeedingHeaders(self.text)
 
     def matches(self, record: RecordLike) -> bool:
-        """Tell whether the condition is true for a record. An error, such as a missing field, is no match."""
+        """Tell whether the condition is true for a record. An error, such as a missing field, gives False."""
         try:
             return self.test(
                 Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)

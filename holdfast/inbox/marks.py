@@ -58,8 +58,8 @@ class Marks:
     Args:
         consumer: the name under which marks are stored. Give each group its own name.
         table: the table's name, optionally with a schema.
-        keep: seconds for which ``prune`` keeps marks, and so how far back a seek or a replay may go;
-            ``math.inf``: marks are never deleted.
+        keep: seconds for which ``prune`` keeps marks, or ``math.inf``. This limits how far back a seek or
+            replay may go.
         now: returns seconds since the Unix epoch.
 
     Raises:

@@ -70,13 +70,13 @@ class PostgresInbox(Marks):
     def begin(self, connection: Sync | Async, record: Record) -> bool | Coroutine[Any, Any, bool]:
         """Mark the record as handled in the current transaction. Return False if it was handled before.
 
-        Waits while another transaction that has begun with the record is open.
+        The call waits while another open transaction has marked the record.
 
         Raises:
             MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
             DatabaseError: the connection is in autocommit, outside of ``transaction()``.
-            psycopg.Error: the database refused; at REPEATABLE READ and above also when another
-                transaction has handled the record meanwhile.
+            psycopg.Error: the database failed. At REPEATABLE READ and above, this also happens if another
+                transaction handled the record meanwhile.
         """
         if is_async(connection):
             return Pending(self._begin(connection, record))
@@ -106,9 +106,9 @@ class PostgresInbox(Marks):
         *,
         keep: Duration | None = None,
     ) -> int | Coroutine[Any, Any, int]:
-        """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
+        """Delete the marks that are below ``floors`` and older than ``keep``. Return their number.
 
-        Without ``keep``, the inbox's own ``keep`` applies. ``begin`` then refuses the records up to there.
+        ``keep`` defaults to the inbox's. Afterwards, ``begin`` refuses the pruned records.
 
         Raises:
             DatabaseError: the connection is not a psycopg connection.

@@ -27,8 +27,8 @@ class SqlAlchemyInbox(Marks):
 
     With an ``AsyncSession`` or ``AsyncConnection``, the methods return coroutines.
 
-    With SQLite, a savepoint (``begin_nested``) at the start of a transaction commits when it is released, and
-    so does a mark in it. SQLAlchemy's notes on SQLite show how to configure the engine to prevent that.
+    With SQLite, a savepoint (``begin_nested``) at the start of a transaction commits on release, together
+    with its marks. SQLAlchemy's notes on SQLite show how to configure the engine to prevent that.
 
     Pass your ``MetaData`` as ``metadata``, so that Alembic creates the table and does not drop it.
 
@@ -104,9 +104,9 @@ class SqlAlchemyInbox(Marks):
         *,
         keep: Duration | None = None,
     ) -> int | Coroutine[Any, Any, int]:
-        """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
+        """Delete the marks that are below ``floors`` and older than ``keep``. Return their number.
 
-        Without ``keep``, the inbox's own ``keep`` applies. ``begin`` then refuses the records up to there.
+        ``keep`` defaults to the inbox's. Afterwards, ``begin`` refuses the pruned records.
 
         Raises:
             DatabaseError: the argument is not a SQLAlchemy session, or its database is not supported.

@@ -46,11 +46,11 @@ class SqliteInbox(Marks):
     def begin(self, connection: sqlite3.Connection, record: Record) -> bool:
         """Mark the record as handled in the current transaction. Return False if it was handled before.
 
-        Call it first: a transaction that has read cannot wait for another one that writes.
+        Call ``begin`` first: after a read, a transaction cannot wait for another writer.
 
         Raises:
             MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
-            DatabaseError: the connection is in no transaction and would not begin one.
+            DatabaseError: the connection is in autocommit, outside of a transaction.
             sqlite3.OperationalError: another connection kept writing for longer than the timeout. It is
                 raised at once if this transaction has already read.
         """
@@ -63,9 +63,9 @@ class SqliteInbox(Marks):
         *,
         keep: Duration | None = None,
     ) -> int:
-        """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
+        """Delete the marks that are below ``floors`` and older than ``keep``. Return their number.
 
-        Without ``keep``, the inbox's own ``keep`` applies. ``begin`` then refuses the records up to there.
+        ``keep`` defaults to the inbox's. Afterwards, ``begin`` refuses the pruned records.
 
         Raises:
             DatabaseError: not a connection of ``sqlite3``.

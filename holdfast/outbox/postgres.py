@@ -106,7 +106,7 @@ class PostgresOutbox(Rows):
     @overload
     def resend(self, connection: Async, topic: str | None = None) -> Coroutine[Any, Any, int]: ...
     def resend(self, connection: Sync | Async, topic: str | None = None) -> int | Coroutine[Any, Any, int]:
-        """Return the rows that were set aside to the relay, and count them. The caller commits."""
+        """Queue the set-aside rows again, and return their number. The caller commits."""
         if is_async(connection):
             return self._resend(connection, topic)
         return plain(connection).execute(self._resend_sql, {"topic": topic}).rowcount

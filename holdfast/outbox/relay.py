@@ -87,10 +87,10 @@ def _in_turns(rows: Sequence[Row]) -> list[list[Row]]:
 class Relay:
     """Publishes the rows of an outbox in order, and deletes them when they are acknowledged.
 
-    You can run several relays. With PostgreSQL, one publishes, and another takes over at once when it exits,
-    25 seconds after its machine fails, or 40 seconds after it freezes. With SQLite, they repeat each other's
-    work. Every topic needs ``idempotency_ttl_ms``; a row that is published again within that time is not
-    stored twice.
+    You can run several relays. With PostgreSQL, only one relay publishes. A standby takes over at once after
+    an exit, 25 seconds after a machine failure, or 40 seconds after a freeze. With SQLite, the relays repeat
+    each other's work. Every topic needs ``idempotency_ttl_ms``; a row that is published again within that
+    time is not stored twice.
 
     If the brokers can never accept a record, for example because it is too large, the relay logs that and
     sets the row's column ``failed``. ``holdfast doctor`` shows such rows, and the outbox's ``resend`` sends
@@ -105,8 +105,8 @@ class Relay:
             timeouts of 40 seconds stay on connections that other programs get.
         batch: the maximum number of rows to read at once.
         poll: the seconds between two reads of an empty outbox.
-        strict_order: let the later rows of a key wait behind its row that is set aside. The relay then sends
-            one row of a key at a time, and rows of different keys may pass each other.
+        strict_order: if a row is set aside, hold back the later rows of its key. The relay then sends one row
+            of a key at a time, and rows of different keys may pass each other.
 
     Raises:
         InvalidArgumentError: a number is out of range.

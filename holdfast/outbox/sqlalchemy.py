@@ -90,7 +90,7 @@ class SqlAlchemyOutbox(Rows):
     ) -> Coroutine[Any, Any, None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 
-        A session is flushed first, as before a query, so that the locks of changed rows order the records.
+        The call first flushes a session, as a query would, so that row locks determine the records' order.
 
         Raises:
             InvalidArgumentError, RecordTooLargeError: the record is invalid or too large.
@@ -110,7 +110,7 @@ class SqlAlchemyOutbox(Rows):
     @overload
     def resend(self, session: Async, topic: str | None = None) -> Coroutine[Any, Any, int]: ...
     def resend(self, session: Sync | Async, topic: str | None = None) -> int | Coroutine[Any, Any, int]:
-        """Return the rows that were set aside to the relay, and count them. The caller commits."""
+        """Queue the set-aside rows again, and return their number. The caller commits."""
         return through(session, lambda connection: execute(connection, self._resend_sql, {"topic": topic}))
 
     def _dialect(self, connection: Any) -> Dialect:

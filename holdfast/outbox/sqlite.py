@@ -47,13 +47,13 @@ class SqliteOutbox(Rows):
 
         Raises:
             InvalidArgumentError, RecordTooLargeError: the record is invalid or too large.
-            DatabaseError: the connection is in no transaction and would not begin one.
+            DatabaseError: the connection is in autocommit, outside of a transaction.
         """
         row = self.row(topic, value, key, headers, idempotency_key, timestamp)
         change(in_transaction(connection), self._put_sql, row)
 
     def resend(self, connection: sqlite3.Connection, topic: str | None = None) -> int:
-        """Return the rows that were set aside to the relay, and count them. The caller commits."""
+        """Queue the set-aside rows again, and return their number. The caller commits."""
         return change(checked(connection), self._resend_sql, {"topic": topic})
 
     def _dialect(self, connection: Any) -> Dialect:

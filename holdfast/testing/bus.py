@@ -100,7 +100,7 @@ class _Running:
 
 
 class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls, ArchiveCalls):
-    """Runs handlers against the rules of brokers, without a broker: no server, no sockets, no disk.
+    """Runs handlers against the brokers' logic in memory, without sockets or disk.
 
     ::
 
@@ -111,22 +111,22 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             await bus.advance(60)
             assert bus.attempts("billing", "orders") == [1, 2]
 
-    Groups, retries, order, leases and dead letters are those of a broker: the same state machine and the
-    same delivery. Time passes only when ``advance`` says so; in handlers ``bus.clock.sleep`` and
-    ``bus.clock.now`` go by it, ``asyncio.sleep`` does not.
+    Groups, retries, order, leases and dead letters use the brokers' own code. Time passes only in
+    ``advance``. ``bus.clock.sleep`` and ``bus.clock.now`` follow this virtual time, but ``asyncio.sleep``
+    does not.
 
-    Given the program's own client, it takes the place of that client's brokers until the block ends, and runs
-    its handlers: they publish as they do in production, and whatever that refuses is refused here::
+    If you pass the program's client, the test bus replaces its brokers until the block ends, and runs its
+    handlers. Their publishes succeed or fail as in production::
 
         async with TestBus(app.bus) as test:
             await test.publish("orders", Order(id=1))
             await test.settle()
             assert test.records("invoices")
 
-    Topics have to be created then, except those that the handlers read.
+    You must then create all topics except those that the handlers read.
 
-    A synchronous test writes ``with TestBus(app.bus) as test``, and gets a ``SyncTestBus``. Its client, if it
-    gives one, is one of ``connect_sync(lazy=True)``.
+    A synchronous test writes ``with TestBus(app.bus) as test``, and gets a ``SyncTestBus``. Its client must
+    come from ``connect_sync(lazy=True)``.
 
     Args:
         client: the closed client of the program under test. Without one, topics are created on first use.
@@ -266,13 +266,13 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     def include(self, handler: Handler[Any, Any] | ModuleType) -> str:
         """Start a handler, or a module's handlers. Including one again adds another member to its group.
 
-        The topics that it names and its dead-letter topic are created.
+        The bus creates the handler's topics and dead-letter topic.
 
         Returns:
             The member's id, for ``kill``. For a module, it is the id of the first handler.
 
         Raises:
-            InvalidArgumentError: it was not decorated with ``subscriber``.
+            InvalidArgumentError: the function lacks the ``subscriber`` decorator.
         """
         names = [self._include(each) for each in handlers_in(handler)]
         return names[0]
@@ -446,7 +446,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         """Create a topic. A topic that is created on first use has three partitions and no limits.
 
         Args:
-            if_not_exists: accept an existing topic with as many partitions.
+            if_not_exists: accept an existing topic with the same partition count.
             limits: the settings of ``Client.create_topic``, such as ``retention_ms`` or ``backlog``.
 
         Raises:

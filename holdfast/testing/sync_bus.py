@@ -21,11 +21,11 @@ from holdfast.testing.caller_thread import CallerThread
 
 
 class SyncTestBus:
-    """Offers all methods of ``TestBus`` as blocking ones. ``with TestBus(...)`` makes it.
+    """Offers blocking versions of ``TestBus``'s methods. Get one from ``with TestBus(...)``.
 
     Plain handlers, hooks, the lifespan and included relays run on the test's own thread, one call at a time,
     inside ``settle`` and ``advance``. So they can share the test's database connection. The test waits for
-    each such call until it ends, whatever ``patience`` and the handler's ``timeout`` are.
+    each such call regardless of ``patience`` and the handler's ``timeout``.
 
     Attributes:
         client: the synchronous client that is connected to this bus.

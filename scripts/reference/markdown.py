@@ -6,7 +6,7 @@ import re
 import textwrap
 from collections.abc import Iterable, Sequence
 
-_SECTION = re.compile(r"(Args|Raises|Attributes|Returns|Yields):\n")
+_SECTION = re.compile(r"(Args|Raises(?: \([a-z ]+\))?|Attributes|Returns|Yields):\n")
 _TITLES = {"Args": "Arguments"}
 
 

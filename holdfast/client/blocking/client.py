@@ -75,11 +75,10 @@ class _ReplayOptions(TypedDict, total=False):
 
 
 class SyncClient(BlockingCalls):
-    """Offers the calls of ``Client`` as blocking ones. Made by ``connect_sync``; use it with ``with``.
+    """Offers blocking versions of ``Client``'s calls. Create it with ``connect_sync``.
 
-    May be used by several threads. Arguments and errors are those of the
-    methods of ``Client`` of the same names. This class has the methods that differ between the clients;
-    all others are generated.
+    Use it in a ``with`` block. Threads may share it. Its methods have the same arguments and errors as
+    ``Client``'s.
     """
 
     def __init__(self, client: Client, *, lazy: bool = False) -> None:

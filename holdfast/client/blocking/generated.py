@@ -87,8 +87,8 @@ class BlockingCalls:
         add two brokers to a cluster of one.
 
         Args:
-            client: where clients reach it, host:port.
-            peer: where the other brokers reach it, host:port.
+            client: the new broker's ``host:port`` for clients.
+            peer: its ``host:port`` for other brokers.
             replaces: a broker to remove once the new broker votes.
 
         Raises:
@@ -114,11 +114,11 @@ class BlockingCalls:
         """Grant a permission to an identity, at once and on every broker.
 
         Args:
-            identity: the name in a certificate or of a token, or ``anonymous`` for callers without either.
+            identity: the name in a certificate or token, or ``anonymous`` for callers without either.
             action: ``publish``, ``consume`` (replay topics and join groups) or ``manage`` (create, change and
                 delete topics and groups).
-            pattern: a name of topics and groups, in which ``*`` stands for any characters. The prefix
-                ``topic:`` or ``group:`` restricts it to one kind. ``manage`` on ``*`` makes an administrator.
+            pattern: a topic or group name, in which ``*`` matches any characters. The prefix ``topic:`` or
+                ``group:`` restricts it to one kind. ``manage`` on ``*`` makes the identity an administrator.
 
         Raises:
             InvalidArgumentError: an argument is invalid.
@@ -128,7 +128,7 @@ class BlockingCalls:
         self._inner.run(self._client.allow(identity, action, pattern, timeout=timeout))
 
     def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
-        """Return what is archived, what waits and what fails. The brokers download nothing for this call."""
+        """Return the archive's size, backlog and errors. The brokers download nothing for this call."""
         return self._inner.run(self._client.archive_status(timeout=timeout))
 
     def backup(
@@ -142,13 +142,13 @@ class BlockingCalls:
         Args:
             place: a directory, or the URL of an object store such as ``s3://bucket/folder``.
             full: also copy the complete state, so that a restore need not apply the log since the last
-                backup. Also read the copies of archive objects, and replace the damaged ones.
+                backup. Also check the backup's copies of archive objects, and replace damaged copies.
             report: called with the bytes received so far.
 
         Raises:
-            FailedPreconditionError: the place holds something else, or another backup into it is running.
-            StorageFullError: the place is full; the next backup continues from there.
-            StorageError: the place cannot be written.
+            FailedPreconditionError: ``place`` holds other files, or another backup into it is running.
+            StorageFullError: ``place`` is full; the next backup resumes where this one stopped.
+            StorageError: ``place`` is not writable.
             HoldfastError: no broker could serve the copy.
         """
         return self._inner.run(self._client.backup(place, full=full, report=report))
@@ -156,11 +156,11 @@ class BlockingCalls:
     def cancel_delayed(
         self, topic: str, name: str, *, audit: bool = False, timeout: Duration | None = None
     ) -> bool:
-        """Cancel a delayed record, and return whether it was still waiting. ``audit`` records that."""
+        """Cancel a delayed record, and return whether it was waiting. ``audit`` adds an audit record."""
         return self._inner.run(self._client.cancel_delayed(topic, name, audit=audit, timeout=timeout))
 
     def cancel_replay(self, name: str, *, timeout: Duration | None = None) -> None:
-        """End a named replay and delete it, also one that is done. Running calls finish.
+        """Stop and delete a named replay, even a finished one. Running calls finish.
 
         Raises:
             UnknownReplayError: there is no replay of this name.
@@ -187,8 +187,8 @@ class BlockingCalls:
         The settings are those of ``create_topic``.
 
         Args:
-            idempotency_ttl_ms: applies to new keys. From feature level 6 on, earlier keys also expire once a
-                shorter time has passed.
+            idempotency_ttl_ms: applies to new keys. From feature level 6 on, a shorter time also applies to
+                stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
             priority: brokers apply it at once, but open clients keep using the buffer of the old priority.
             archive_after_ms: with 0, no further records move, and archived records stay readable.
@@ -229,7 +229,7 @@ class BlockingCalls:
             resource: the name of a topic or a group, or ``*`` for the cluster itself.
 
         Raises:
-            InvalidArgumentError: an action without a resource, or the other way round.
+            InvalidArgumentError: only one of ``action`` and ``resource`` is given.
         """
         return self._inner.run(self._client.check_access(identity, action, resource, timeout=timeout))
 
@@ -254,7 +254,7 @@ class BlockingCalls:
             decode: a function that decodes a value, in place of ``schema``.
 
         Raises:
-            FailedPreconditionError: there is nothing to check against.
+            FailedPreconditionError: neither the call nor the topic has a schema.
             HoldfastError: the errors of ``replay``.
         """
         return self._inner.run(
@@ -330,7 +330,7 @@ class BlockingCalls:
 
         Args:
             expires: the time of expiry, or the token's lifetime. With None, it never expires.
-            note: what it is for.
+            note: the token's purpose.
 
         Returns:
             The token, for ``connect(token=...)``.
@@ -459,7 +459,7 @@ class BlockingCalls:
         after: str = "",
         timeout: Duration | None = None,
     ) -> list[Delayed]:
-        """List the records that wait for a topic, in the order of delivery.
+        """List a topic's delayed records, in the order of delivery.
 
         Args:
             limit: the maximum number of records. None means all.
@@ -477,7 +477,7 @@ class BlockingCalls:
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: it has members.
+            FailedPreconditionError: the group has members.
         """
         self._inner.run(self._client.delete_group(name, timeout=timeout))
 
@@ -561,10 +561,10 @@ class BlockingCalls:
     def disallow(
         self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None
     ) -> None:
-        """Remove a grant, written exactly as it was given. Other grants still apply.
+        """Remove the grant with exactly these arguments. Other grants still apply.
 
         Raises:
-            FailedPreconditionError: nobody could manage the cluster any more.
+            FailedPreconditionError: the cluster would lose its last administrator.
             HoldfastError: the errors of ``allow``.
         """
         self._inner.run(self._client.disallow(identity, action, pattern, timeout=timeout))
@@ -620,12 +620,12 @@ class BlockingCalls:
             topics: names, or patterns with ``*`` and ``?``.
             keys: 1 to 1,000 keys. A key without records is no error.
             dry_run: only count the records and list the other topics; nothing is erased.
-            on_progress: is called with the number of records that were searched, and an estimate of all.
+            on_progress: is called with the number of records searched and the estimated total.
             timeout: the seconds for the whole erase. With None, the call waits as long as the erase makes
                 progress.
 
         Raises:
-            UnknownTopicError: a named topic does not exist, or no topic is covered; nothing was erased.
+            UnknownTopicError: a named topic does not exist, or no topic matches; nothing was erased.
             DeadlineExceededError: the erase has not finished in time. The brokers continue it.
             FailedPreconditionError: the cluster's feature level is below 4.
         """
@@ -672,7 +672,7 @@ class BlockingCalls:
 
         Raises:
             UnknownTopicError, UnknownPartitionError, OffsetOutOfRangeError: there is no such record.
-            InvalidArgumentError: the topic remembers no record of the key.
+            InvalidArgumentError: the topic does not know the idempotency key.
         """
         return self._inner.run(
             self._client.find_record(
@@ -711,7 +711,7 @@ class BlockingCalls:
         )
 
     def forget_archived(self, report: ArchiveReport, *, timeout: Duration | None = None) -> list[ArchiveGap]:
-        """Give up for good the records that ``verify_archive`` has reported, and return the gaps.
+        """Permanently give up the records that ``verify_archive`` reported, and return the gaps.
 
         The leader checks each object again, and keeps every record that it can read. Groups and routes count
         a gap as missed, and a replay across a gap fails.
@@ -808,8 +808,8 @@ class BlockingCalls:
         Args:
             delay: a duration such as "3d", counted on the leader's clock. Give either this or ``at``.
             at: a time with its zone, as a datetime or as text. A time in the past means now.
-            name: replaces the record that waits under this name in the topic. The default is a generated
-                name.
+            name: the record's name, generated by default. A delayed record of the topic with this name is
+                replaced.
 
         Raises:
             InvalidArgumentError: an argument is not valid, or the record is due in more than ten years.
@@ -840,8 +840,8 @@ class BlockingCalls:
                 then cannot undo a change that was made since. Below feature level 7 it is ignored.
 
         Raises:
-            GroupConflictError: the group exists with another ``semantics`` or ``ordering``; or it has another
-                revision, in which case ``metadata["field"]`` is "replaces".
+            GroupConflictError: the group exists with a different ``semantics``, ``ordering`` or revision. For
+                the revision, ``metadata["field"]`` is "replaces".
             InvalidArgumentError: a field is invalid.
             UnknownTopicError: a topic does not exist.
         """
@@ -863,7 +863,7 @@ class BlockingCalls:
         request_id: str | None = None,
         timeout: Duration | None = None,
     ) -> ReceivedList:
-        """Lease the next records of a group, and return them; an empty list if there are none.
+        """Lease and return the next records of a group. The list may be empty.
 
         Args:
             max_records: the maximum number of records, up to 1,000. A response also ends at 256 KiB.
@@ -878,7 +878,7 @@ class BlockingCalls:
 
         Raises:
             UnknownGroupError: the group does not exist, and there is no definition.
-            GroupConflictError: the group has another ordering, or reads none of the definition's topics.
+            GroupConflictError: the group has a different ordering, or reads none of the definition's topics.
             FailedPreconditionError: the group is `at_most_once` or `exactly_once`, which need a member.
             StorageError: the only records left are in a missing or damaged object of the archive.
         """
@@ -911,14 +911,14 @@ class BlockingCalls:
 
         A group's dead letter is appended to its original topic, as a copy that only this group gets. A
         route's dead letter goes through the route into its target. A dead letter is refused and stays listed
-        if its group or route would not take it.
+        if its group or route would not read it.
 
         Args:
             to: a topic to use instead of the original one.
             rate: records per second. The default is 1,000.
             limit: the maximum number of dead letters.
-            force: also redrive a record that has come back three times, or that failed in a named replay.
-                Allow a compacted target, and pass the target's limits of size and backlog.
+            force: also redrive records that were redriven three times, or that failed in a named replay.
+                Allow a compacted target, and ignore the target's size and backlog limits.
             dry_run: only report what would be done.
             on_progress: called after each step.
 
@@ -946,7 +946,7 @@ class BlockingCalls:
 
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
-            FailedPreconditionError: it is the last broker, or the others have no majority without it.
+            FailedPreconditionError: this is the last broker, or the others would have no majority.
         """
         self._inner.run(self._client.remove_broker(node_id, timeout=timeout))
 
@@ -961,10 +961,10 @@ class BlockingCalls:
     def repair_archive(
         self, report: ArchiveReport, backup: str | os.PathLike[str], *, timeout: Duration | None = None
     ) -> list[DamagedObject]:
-        """Put the objects that ``verify_archive`` has reported back from a backup, and return the rest.
+        """Repair the objects in a report of ``verify_archive`` from a backup. Return those still damaged.
 
-        The leader takes only bytes that match its checksums. A location that has lost its marker gets a new
-        one once no object is missing, so check first that it is not merely unmounted.
+        The leader takes only bytes that match its checksums. Once no object is missing, it also recreates a
+        lost marker file, so check first that the location is not merely unmounted.
 
         Args:
             backup: a directory, or the URL of an object store. The brokers need no access to it.
@@ -979,7 +979,7 @@ class BlockingCalls:
     def replace_broker(
         self, old: str, node_id: str, *, client: str, peer: str, timeout: Duration | None = None
     ) -> None:
-        """Add a broker that takes the place of another one, dead or alive, once it has all data.
+        """Add a broker that replaces the running or lost broker ``old`` after copying all data.
 
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
@@ -1008,14 +1008,14 @@ class BlockingCalls:
     ) -> Iterator[Batch]:
         """Read like ``replay``, but in batches of columns, which is several times faster.
 
-        ``on_caught_up`` is called once everything that was in the log at the
-        time of the call has been read; a following replay then waits for more.
+        ``on_caught_up`` is called once the replay has read all records that existed when it began; a
+        following replay then waits for more.
 
-        ``resume`` also continues an earlier replay of one topic, at the next offset of each partition that it
-        names. Then repeat ``start`` and ``end``, so that a time window selects the same records.
+        For a single topic, ``resume`` can map partitions to their next offsets. Pass the same ``start`` and
+        ``end`` again, so that a time window selects the same records.
 
-        ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
-        It gets an upper bound of their number, and may raise an exception to end the replay.
+        ``on_missed`` is called instead of the warning if retention has removed records after a start time. It
+        gets an upper bound of their number, and may raise an exception to end the replay.
 
         With ``join``, records that were published one at a time also come in large batches, which is faster.
         The records of such a batch have different append times, so read ``Batch.append_times_us``.
@@ -1059,13 +1059,13 @@ class BlockingCalls:
     def replica_digests(
         self, topic: str = "", *, timeout: Duration | None = None
     ) -> dict[str, list[PartitionDigest]]:
-        """Return the ``digest`` of every broker by its id, once each has applied what any has committed.
+        """Return each broker's ``digest`` by its id, after all brokers have applied all committed entries.
 
         The call needs no leader, and also works before the client is opened.
 
         Raises:
             UnavailableError: a broker of the cluster did not answer.
-            FailedPreconditionError: a broker has another history than the leader.
+            FailedPreconditionError: a broker's history differs from the leader's.
             UnknownTopicError: no such topic.
         """
         return self._inner.run(self._client.replica_digests(topic, timeout=timeout))
@@ -1073,7 +1073,7 @@ class BlockingCalls:
     def report_outbox(
         self, table: str, topic: str, rows: int, *, age: Duration = 0, timeout: Duration | None = None
     ) -> None:
-        """Show in ``holdfast doctor``, for five minutes, how many rows an outbox has set aside.
+        """Report how many rows an outbox has set aside. ``holdfast doctor`` shows this for five minutes.
 
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
@@ -1092,7 +1092,7 @@ class BlockingCalls:
         records: Iterable[RetryingRecord],
         action: Literal["retry", "dead-letter", "discard"],
     ) -> list[Resolved]:
-        """Act on many items of ``retries`` in steps, and skip settled ones. An error keeps earlier steps."""
+        """Apply ``action`` to unsettled items of ``retries``, in steps that a later error does not undo."""
         return self._inner.run(self._client.resolve_records(group, records, action))
 
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
@@ -1147,7 +1147,7 @@ class BlockingCalls:
         """Resume a named replay, or change the rate of one that runs.
 
         Args:
-            rate: the new maximum of records per second; ``math.inf``: no limit. With None, the rate stays.
+            rate: the new maximum of records per second. ``math.inf`` removes the limit, and None keeps it.
 
         Raises:
             UnknownReplayError: there is no replay of this name.
@@ -1193,7 +1193,7 @@ class BlockingCalls:
         replay: str | None = None,
         timeout: Duration | None = None,
     ) -> Resolved:
-        """Make a record that waits for a retry, or is parked, due now. It keeps its count of attempts.
+        """Retry a waiting or parked record now. The record keeps its count of attempts.
 
         Nothing changes if a worker holds the record; the result then names that worker.
 
@@ -1238,7 +1238,7 @@ class BlockingCalls:
         return self._inner.run(self._client.route(name, timeout=timeout))
 
     def routes(self, *, timeout: Duration | None = None) -> list[RouteInfo]:
-        """List the routes by name: those for whose target or sources the caller has any grant."""
+        """List the routes by name, except those whose target and sources the caller may not see."""
         return self._inner.run(self._client.routes(timeout=timeout))
 
     def run_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
@@ -1263,7 +1263,7 @@ class BlockingCalls:
         return self._inner.run(self._client.schedule(name, timeout=timeout))
 
     def schedules(self, *, timeout: Duration | None = None) -> list[ScheduleInfo]:
-        """List the schedules whose topics the caller has any grant on, by name."""
+        """List the schedules by name, except those whose topic the caller may not see."""
         return self._inner.run(self._client.schedules(timeout=timeout))
 
     def schema(
@@ -1305,10 +1305,10 @@ class BlockingCalls:
         )
 
     def seek_route(self, name: str, to: PositionInput, *, timeout: Duration | None = None) -> RouteInfo:
-        """Move a route, for example back to the records that a wrong condition has passed over.
+        """Move a route, for example back to the records that a wrong condition skipped.
 
-        The route judges all records from there on, so it copies earlier matches a second time. Records that
-        a move forward jumps over count as ``missed``.
+        The route evaluates all records from there on, so it copies earlier matches again. Records that a
+        forward seek skips count as ``missed``.
 
         Args:
             to: as ``start`` of ``set_route``. With offsets by partition, only those partitions move.
@@ -1338,9 +1338,9 @@ class BlockingCalls:
                 brokers share. Each broker takes its credentials from its environment.
             take_over: declare that the cluster from before a recovery, and every copy of this cluster, is
                 gone. This cluster may then delete the objects that it inherited.
-            lost: declare that the present location is gone for good, so that this one may lack objects.
-            wait: how long to wait until every broker has confirmed that it can use the location. The others
-                are logged, and listed in the result's ``unconfirmed``.
+            lost: declare that the present location is gone for good, so the new location may lack objects.
+            wait: how long to wait until every broker has confirmed that it can use the location. Unconfirmed
+                brokers are logged, and listed in the result's ``unconfirmed``.
 
         Raises:
             InvalidArgumentError: the location is neither a URL nor an absolute path.
@@ -1398,7 +1398,7 @@ class BlockingCalls:
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
 
-        The same definition again changes nothing. A change keeps the route's position and ignores ``start``.
+        The call is idempotent. A change keeps the route's position and ignores ``start``.
 
         Args:
             topics: the sources, as names or as patterns with ``*`` and ``?``.
@@ -1407,11 +1407,11 @@ class BlockingCalls:
             new_key: an expression for the key of the copy, such as ``"json.customer"``. With None, the key
                 stays.
             start: "latest", "earliest", an event time, or offsets if there is a single source.
-            dead_letter: the topic for records that give an error. With None, they are only counted.
+            dead_letter: the topic for records that cause an error. With None, they are only counted.
             exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
 
         Raises:
-            InvalidArgumentError: an expression is malformed, or records would go in a circle.
+            InvalidArgumentError: an expression is malformed, or the routes would form a loop.
             UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
             FailedPreconditionError: the cluster's feature level is below 4.
         """
@@ -1450,9 +1450,9 @@ class BlockingCalls:
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
             every: a duration such as "1h"; at least a second. The first tick is one interval from now.
-            timezone: the time zone of ``cron``, as an IANA name or a ``ZoneInfo``; None: UTC.
-            missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
-                "skip": the newest, if it is less than a minute late.
+            timezone: the time zone of ``cron``, as an IANA name or a ``ZoneInfo``. None means UTC.
+            missed: which missed ticks fire after an outage. "once" fires the newest, and "all" the newest
+                1,000. "skip" fires the newest only if it is less than a minute late.
 
         Raises:
             InvalidArgumentError: an argument is not valid, or the schedule would never fire.
@@ -1485,13 +1485,14 @@ class BlockingCalls:
     ) -> SchemaInfo:
         """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
 
-        Start-up code can call this after a rollback: an earlier version leaves a newer one in place.
+        Start-up code can call this after a rollback, because setting an earlier version keeps the newer
+        version.
 
         Args:
             schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.
             mode: "enforce" refuses an invalid record with ``SchemaError``; "warn" stores and counts it.
-            force: accept a schema that may refuse values of earlier versions, or the record of a schedule.
-                An earlier version then replaces a newer one.
+            force: accept a schema even if it may refuse older values or a schedule's record. An earlier
+                version then replaces a newer one.
             dry_run: compare the versions and return the result, but store nothing. Schedules and the
                 permission to manage the topic are not checked.
 
@@ -1516,7 +1517,7 @@ class BlockingCalls:
 
         Args:
             acks: the tokens of the records that were handled.
-            nacks: the records that were not.
+            nacks: the records that were not handled.
             extensions: for each token, the seconds from now at which its lease is to end.
 
         Raises:
@@ -1525,11 +1526,11 @@ class BlockingCalls:
         return self._inner.run(self._client.settle(acks, nacks=nacks, extensions=extensions, timeout=timeout))
 
     def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
-        """Settle records of a group without delivering them, in steps. An error keeps earlier steps.
+        """Settle records of a group without delivering them, in steps that a later error does not undo.
 
         Raises:
             AlreadySettledError: the group has settled one of the records.
-            FencedError: the partition has been sought or has changed its owner meanwhile.
+            FencedError: a seek or a new owner has changed the partition meanwhile.
         """
         self._inner.run(self._client.skip_records(group, topic, partition, offsets))
 
@@ -1546,10 +1547,9 @@ class BlockingCalls:
         time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> ReplayInfo:
-        """Give a group's handlers that have ``on_replay=`` old records again, while live records go first.
+        """Redeliver old records to a group's handlers that have ``on_replay=``. Live records go first.
 
-        Order holds within the replay, but not between it and live records. The same call again changes
-        nothing.
+        The replay keeps its own order, but is not ordered with live records. The call is idempotent.
 
         Args:
             name: what handlers see as ``record.replay``.
@@ -1564,7 +1564,7 @@ class BlockingCalls:
             InvalidArgumentError: an argument is malformed, or the end lies before the start.
             UnknownGroupError: there is no such group.
             GroupConflictError: another replay has this name, or the group has a replay that is not done.
-            OffsetOutOfRangeError: retention has removed records from the start on.
+            OffsetOutOfRangeError: retention has removed records after ``start``.
             FailedPreconditionError: the cluster's feature level is below 4.
         """
         return self._inner.run(
@@ -1596,10 +1596,10 @@ class BlockingCalls:
     def stuck_records(
         self, group: str, *, held_for: Duration = 30.0, limit: int = 20, timeout: Duration | None = None
     ) -> list[StuckRecord]:
-        """List the records that have failed or are held for long: the stuck ones first, and then the oldest.
+        """List the failed and long-held records: stuck records first, then the oldest.
 
         Args:
-            held_for: a record that has not failed counts when a member has held it for this long.
+            held_for: also list the records that a member has held this long without failing.
             limit: at most 100.
 
         Raises:
@@ -1727,10 +1727,11 @@ class BlockingCalls:
         archive_after_ms: Milliseconds | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
-        """Replace all settings of a topic: those that are not named go back to their defaults.
+        """Replace a topic's settings, and reset omitted settings to their defaults.
 
-        This call is deprecated: ``change_topic`` takes the same arguments and keeps what is not named. Here,
-        only the settings of compaction and the archive are kept. A warning is logged when another is cleared.
+        This call is deprecated: ``change_topic`` takes the same arguments and keeps omitted settings. This
+        call keeps only the compaction and archive settings, and logs a warning when it clears another
+        setting.
 
         Raises:
             UnknownTopicError: the topic does not exist.
@@ -1774,7 +1775,7 @@ class BlockingCalls:
 
         Args:
             topic: the topic's name. The default is all topics that the caller may see.
-            on_progress: called with the bytes that are checked, and the bytes in all.
+            on_progress: called with the bytes checked so far and the total.
             timeout: for each step of a few MiB. The whole call may take any time.
 
         Raises:
@@ -1785,7 +1786,7 @@ class BlockingCalls:
         return self._inner.run(self._client.verify_archive(topic, on_progress=on_progress, timeout=timeout))
 
     def wait_for_route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
-        """Return when a route has passed every record that was acknowledged before this call.
+        """Wait until a route has processed every record that was acknowledged before this call.
 
         Raises:
             UnknownRouteError: there is no route of this name.

@@ -22,9 +22,6 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
     """Yields the records of a defined group, as an iterator; leave with ``close()`` or ``with``.
 
     An event loop in a separate thread sends the heartbeats, so a slow handler keeps its leases.
-
-    Args:
-        run: runs a coroutine on that loop, and waits for it.
     """
 
     def __init__(

@@ -15,12 +15,7 @@ from holdfast.client.publishing.transaction import Transaction, TransactionResul
 
 
 class SyncTransaction:
-    """Works like ``Transaction``, but in a plain ``with`` block. ``SyncClient.transaction`` makes it.
-
-    Args:
-        transaction: the transaction of the asynchronous client.
-        run: runs a coroutine on that client's loop, and waits for the result.
-    """
+    """Works like ``Transaction``, but in a plain ``with`` block. ``SyncClient.transaction`` makes it."""
 
     def __init__(
         self,

@@ -33,11 +33,11 @@ class AccessCalls(Calls):
         """Grant a permission to an identity, at once and on every broker.
 
         Args:
-            identity: the name in a certificate or of a token, or ``anonymous`` for callers without either.
+            identity: the name in a certificate or token, or ``anonymous`` for callers without either.
             action: ``publish``, ``consume`` (replay topics and join groups) or ``manage`` (create, change and
                 delete topics and groups).
-            pattern: a name of topics and groups, in which ``*`` stands for any characters. The prefix
-                ``topic:`` or ``group:`` restricts it to one kind. ``manage`` on ``*`` makes an administrator.
+            pattern: a topic or group name, in which ``*`` matches any characters. The prefix ``topic:`` or
+                ``group:`` restricts it to one kind. ``manage`` on ``*`` makes the identity an administrator.
 
         Raises:
             InvalidArgumentError: an argument is invalid.
@@ -50,10 +50,10 @@ class AccessCalls(Calls):
     async def disallow(
         self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None
     ) -> None:
-        """Remove a grant, written exactly as it was given. Other grants still apply.
+        """Remove the grant with exactly these arguments. Other grants still apply.
 
         Raises:
-            FailedPreconditionError: nobody could manage the cluster any more.
+            FailedPreconditionError: the cluster would lose its last administrator.
             HoldfastError: the errors of ``allow``.
         """
         grant = _make_grant(identity, action, pattern)
@@ -81,7 +81,7 @@ class AccessCalls(Calls):
             resource: the name of a topic or a group, or ``*`` for the cluster itself.
 
         Raises:
-            InvalidArgumentError: an action without a resource, or the other way round.
+            InvalidArgumentError: only one of ``action`` and ``resource`` is given.
         """
         if (action is None) != (not resource):
             raise InvalidArgumentError("an action and a resource are given together, or neither")
@@ -108,7 +108,7 @@ class AccessCalls(Calls):
 
         Args:
             expires: the time of expiry, or the token's lifetime. With None, it never expires.
-            note: what it is for.
+            note: the token's purpose.
 
         Returns:
             The token, for ``connect(token=...)``.

@@ -53,9 +53,9 @@ class ArchiveCalls(Calls):
                 brokers share. Each broker takes its credentials from its environment.
             take_over: declare that the cluster from before a recovery, and every copy of this cluster, is
                 gone. This cluster may then delete the objects that it inherited.
-            lost: declare that the present location is gone for good, so that this one may lack objects.
-            wait: how long to wait until every broker has confirmed that it can use the location. The others
-                are logged, and listed in the result's ``unconfirmed``.
+            lost: declare that the present location is gone for good, so the new location may lack objects.
+            wait: how long to wait until every broker has confirmed that it can use the location. Unconfirmed
+                brokers are logged, and listed in the result's ``unconfirmed``.
 
         Raises:
             InvalidArgumentError: the location is neither a URL nor an absolute path.
@@ -82,7 +82,7 @@ class ArchiveCalls(Calls):
         return replace(status, warnings=warnings)
 
     async def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
-        """Return what is archived, what waits and what fails. The brokers download nothing for this call."""
+        """Return the archive's size, backlog and errors. The brokers download nothing for this call."""
         answer = await self._connected.call(Archive.GetArchiveStatus, pb.GetArchiveStatusRequest(), timeout)
         return from_status(answer)
 
@@ -124,7 +124,7 @@ class ArchiveCalls(Calls):
 
         Args:
             topic: the topic's name. The default is all topics that the caller may see.
-            on_progress: called with the bytes that are checked, and the bytes in all.
+            on_progress: called with the bytes checked so far and the total.
             timeout: for each step of a few MiB. The whole call may take any time.
 
         Raises:
@@ -151,10 +151,10 @@ class ArchiveCalls(Calls):
     async def repair_archive(
         self, report: ArchiveReport, backup: str | os.PathLike[str], *, timeout: Duration | None = None
     ) -> list[DamagedObject]:
-        """Put the objects that ``verify_archive`` has reported back from a backup, and return the rest.
+        """Repair the objects in a report of ``verify_archive`` from a backup. Return those still damaged.
 
-        The leader takes only bytes that match its checksums. A location that has lost its marker gets a new
-        one once no object is missing, so check first that it is not merely unmounted.
+        The leader takes only bytes that match its checksums. Once no object is missing, it also recreates a
+        lost marker file, so check first that the location is not merely unmounted.
 
         Args:
             backup: a directory, or the URL of an object store. The brokers need no access to it.
@@ -185,7 +185,7 @@ class ArchiveCalls(Calls):
     async def forget_archived(
         self, report: ArchiveReport, *, timeout: Duration | None = None
     ) -> list[ArchiveGap]:
-        """Give up for good the records that ``verify_archive`` has reported, and return the gaps.
+        """Permanently give up the records that ``verify_archive`` reported, and return the gaps.
 
         The leader checks each object again, and keeps every record that it can read. Groups and routes count
         a gap as missed, and a replay across a gap fails.

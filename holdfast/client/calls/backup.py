@@ -26,13 +26,13 @@ class BackupCalls(Calls):
         Args:
             place: a directory, or the URL of an object store such as ``s3://bucket/folder``.
             full: also copy the complete state, so that a restore need not apply the log since the last
-                backup. Also read the copies of archive objects, and replace the damaged ones.
+                backup. Also check the backup's copies of archive objects, and replace damaged copies.
             report: called with the bytes received so far.
 
         Raises:
-            FailedPreconditionError: the place holds something else, or another backup into it is running.
-            StorageFullError: the place is full; the next backup continues from there.
-            StorageError: the place cannot be written.
+            FailedPreconditionError: ``place`` holds other files, or another backup into it is running.
+            StorageFullError: ``place`` is full; the next backup resumes where this one stopped.
+            StorageError: ``place`` is not writable.
             HoldfastError: no broker could serve the copy.
         """
         # These imports are local, because most programs take no backups.

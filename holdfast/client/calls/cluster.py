@@ -87,8 +87,8 @@ class ClusterCalls(Calls):
         add two brokers to a cluster of one.
 
         Args:
-            client: where clients reach it, host:port.
-            peer: where the other brokers reach it, host:port.
+            client: the new broker's ``host:port`` for clients.
+            peer: its ``host:port`` for other brokers.
             replaces: a broker to remove once the new broker votes.
 
         Raises:
@@ -122,7 +122,7 @@ class ClusterCalls(Calls):
     async def replace_broker(
         self, old: str, node_id: str, *, client: str, peer: str, timeout: Duration | None = None
     ) -> None:
-        """Add a broker that takes the place of another one, dead or alive, once it has all data.
+        """Add a broker that replaces the running or lost broker ``old`` after copying all data.
 
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
@@ -135,7 +135,7 @@ class ClusterCalls(Calls):
 
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
-            FailedPreconditionError: it is the last broker, or the others have no majority without it.
+            FailedPreconditionError: this is the last broker, or the others would have no majority.
         """
         tries = Tries()
         try:

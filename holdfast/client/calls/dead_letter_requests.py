@@ -35,12 +35,12 @@ class DeadLetter:
         group: the group in which it failed. It is empty if the record was published to this topic directly.
         origin_topic, origin_partition, origin_offset: where the group had read it.
         attempts: how often it was tried.
-        errors: the last five, with their times.
-        traceback: where a handler raised the last error, and its text. It is empty if that is not known.
+        errors: the last five errors, with their times.
+        traceback: the traceback of the last error, or empty if unknown.
         first_failed_at, dead_at: when it first failed, and when it became a dead letter.
         redrives: how often it had been redriven before.
         key, value, timestamp, headers: as it was published.
-        replay: the named replay in which it failed. With None, it failed as a live record.
+        replay: the named replay in which the record failed, or None for a live record.
     """
 
     topic: str
@@ -119,7 +119,7 @@ class RedriveResult:
         matched: the number of examined dead letters that fit the filter.
         redriven: how many were published again and taken off the list.
         refused: how many were refused, and left on the list.
-        last_error: why the last of those was refused.
+        last_error: the reason for the last refusal.
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
         warning: says that the records reach an ordered group out of order, or that some were redriven

@@ -64,14 +64,14 @@ class DeadLetterCalls(Calls):
 
         A group's dead letter is appended to its original topic, as a copy that only this group gets. A
         route's dead letter goes through the route into its target. A dead letter is refused and stays listed
-        if its group or route would not take it.
+        if its group or route would not read it.
 
         Args:
             to: a topic to use instead of the original one.
             rate: records per second. The default is 1,000.
             limit: the maximum number of dead letters.
-            force: also redrive a record that has come back three times, or that failed in a named replay.
-                Allow a compacted target, and pass the target's limits of size and backlog.
+            force: also redrive records that were redriven three times, or that failed in a named replay.
+                Allow a compacted target, and ignore the target's size and backlog limits.
             dry_run: only report what would be done.
             on_progress: called after each step.
 

@@ -41,12 +41,12 @@ class EraseCalls(Calls):
             topics: names, or patterns with ``*`` and ``?``.
             keys: 1 to 1,000 keys. A key without records is no error.
             dry_run: only count the records and list the other topics; nothing is erased.
-            on_progress: is called with the number of records that were searched, and an estimate of all.
+            on_progress: is called with the number of records searched and the estimated total.
             timeout: the seconds for the whole erase. With None, the call waits as long as the erase makes
                 progress.
 
         Raises:
-            UnknownTopicError: a named topic does not exist, or no topic is covered; nothing was erased.
+            UnknownTopicError: a named topic does not exist, or no topic matches; nothing was erased.
             DeadlineExceededError: the erase has not finished in time. The brokers continue it.
             FailedPreconditionError: the cluster's feature level is below 4.
         """

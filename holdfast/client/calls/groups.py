@@ -80,8 +80,8 @@ class GroupCalls(Calls):
                 then cannot undo a change that was made since. Below feature level 7 it is ignored.
 
         Raises:
-            GroupConflictError: the group exists with another ``semantics`` or ``ordering``; or it has another
-                revision, in which case ``metadata["field"]`` is "replaces".
+            GroupConflictError: the group exists with a different ``semantics``, ``ordering`` or revision. For
+                the revision, ``metadata["field"]`` is "replaces".
             InvalidArgumentError: a field is invalid.
             UnknownTopicError: a topic does not exist.
         """
@@ -156,7 +156,7 @@ class GroupCalls(Calls):
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: it has members.
+            FailedPreconditionError: the group has members.
         """
         tries = Tries()
         request = groups_pb2.DeleteGroupRequest(name=name)
@@ -250,7 +250,7 @@ class GroupCalls(Calls):
 
         Raises:
             UnknownTopicError, UnknownPartitionError, OffsetOutOfRangeError: there is no such record.
-            InvalidArgumentError: the topic remembers no record of the key.
+            InvalidArgumentError: the topic does not know the idempotency key.
         """
         request = groups_pb2.FindRecordRequest(
             topic=topic, partition=to_whole(partition, "partition"), offset=to_whole(offset, "offset")

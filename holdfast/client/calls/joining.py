@@ -78,11 +78,11 @@ class MemberCalls(Calls):
             max_in_flight: the maximum number of delivered records that are not settled, up to 10,000,000.
             prefetch_bytes: the approximate maximum size of prefetched records. None means no limit. It has no
                 effect in an ``at_most_once`` group.
-            concurrency: how many records the program handles at once. ``max_lease`` costs up to this many
-                records an attempt. A crash costs an attempt only of a record that the member held alone: from
-                a record's second loss on, each crash quarters the number of such records that a member gets.
-            call_timeout: the seconds that the program may take for a record, if more than 5 minutes. The
-                record is not reported as stuck within this time. Nothing enforces the time.
+            concurrency: how many records the program handles at once. When ``max_lease`` expires, up to this
+                many records lose an attempt. After a crash, a record loses an attempt only if the member held
+                it alone. Repeated crashes make the brokers deliver fewer suspects at once.
+            call_timeout: the seconds that the program may take for a record, if more than 5 minutes. The time
+                is not enforced; it only delays reporting the record as stuck.
             member_id: 1 to 64 characters of ``[A-Za-z0-9._-]``; the default is random. A member that returns
                 with the same id gets its partitions back. If two members have the same id, the newer one
                 stays.
@@ -235,15 +235,15 @@ class MemberCalls(Calls):
 
     @property
     def ready(self) -> bool:
-        """Tell whether all handlers can begin calls. Any thread may ask, and no broker is called.
+        """Tell whether all handlers can begin calls. This is thread-safe and calls no broker.
 
-        It is False before ``run``, while a fault keeps a handler's calls from beginning, and after ``stop``.
+        The value is False before ``run``, after ``stop``, and while a fault blocks a handler.
         """
         return self.worker_status.state.is_ready
 
     @property
     def worker_status(self) -> WorkerStatus:
-        """Return the state of the handlers, and its reason. Any thread may ask, and no broker is called."""
+        """Return the state of the handlers, and its reason. This is thread-safe and calls no broker."""
         return self._host.status
 
     async def run(
@@ -256,9 +256,10 @@ class MemberCalls(Calls):
     ) -> None:
         """Call the handlers with records until ``stop`` is called.
 
-        Then no new calls begin, running ones may finish, their records are settled, and the groups are left.
-        A handler waits for topics that do not exist yet, and updates its group if its options have changed.
-        An error that ends the run is also logged. The client's ``lifespan`` encloses all of this.
+        On a stop, the worker begins no new calls, lets running calls finish, settles their records and leaves
+        its groups. A handler waits for topics that do not exist yet, and updates its group if its options
+        have changed. An error that ends the run is also logged. The client's ``lifespan`` encloses all of
+        this.
 
         Args:
             grace: seconds for running calls to finish; then they are cancelled and their records released.
@@ -284,7 +285,8 @@ class MemberCalls(Calls):
     def stop(self, grace: Duration = 30.0) -> None:
         """Make ``run`` return, giving running handlers ``grace`` seconds to finish.
 
-        A further call can shorten the grace; 0 cancels them. Any thread may call this, also a handler's.
+        A second call can shorten ``grace``; 0 cancels the running handlers. Any thread or handler may call
+        this.
         """
         self._host.stop(seconds_of(grace, "grace"))
 

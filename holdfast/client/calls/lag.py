@@ -23,7 +23,7 @@ class PartitionLag:
         oldest_at: the append time of that record, or None.
         floor: the committed offset: everything below is settled.
         end: the offset the next record gets.
-        retrying: records that wait for another attempt or are parked; ``parked`` of them.
+        retrying: records that wait for a retry, including the ``parked`` records.
     """
 
     group: str

@@ -64,13 +64,13 @@ class MonitoringCalls(Calls):
     async def replica_digests(
         self, topic: str = "", *, timeout: Duration | None = None
     ) -> dict[str, list[PartitionDigest]]:
-        """Return the ``digest`` of every broker by its id, once each has applied what any has committed.
+        """Return each broker's ``digest`` by its id, after all brokers have applied all committed entries.
 
         The call needs no leader, and also works before the client is opened.
 
         Raises:
             UnavailableError: a broker of the cluster did not answer.
-            FailedPreconditionError: a broker has another history than the leader.
+            FailedPreconditionError: a broker's history differs from the leader's.
             UnknownTopicError: no such topic.
         """
         async with self._survey(timeout) as survey:
@@ -116,7 +116,7 @@ class MonitoringCalls(Calls):
     async def report_outbox(
         self, table: str, topic: str, rows: int, *, age: Duration = 0, timeout: Duration | None = None
     ) -> None:
-        """Show in ``holdfast doctor``, for five minutes, how many rows an outbox has set aside.
+        """Report how many rows an outbox has set aside. ``holdfast doctor`` shows this for five minutes.
 
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
@@ -180,10 +180,10 @@ class MonitoringCalls(Calls):
         limit: int = 20,
         timeout: Duration | None = None,
     ) -> list[StuckRecord]:
-        """List the records that have failed or are held for long: the stuck ones first, and then the oldest.
+        """List the failed and long-held records: stuck records first, then the oldest.
 
         Args:
-            held_for: a record that has not failed counts when a member has held it for this long.
+            held_for: also list the records that a member has held this long without failing.
             limit: at most 100.
 
         Raises:

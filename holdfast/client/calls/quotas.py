@@ -16,8 +16,8 @@ class Quota:
     """Limits how much an identity may publish through each broker. 0 means no limit.
 
     Attributes:
-        identity: the name in a certificate or of a token, or ``anonymous``. ``*`` covers each identity that
-            has no quota of its own.
+        identity: the name in a certificate or token, or ``anonymous``. ``*`` covers each identity that has no
+            quota of its own.
         topic: the topic's name, or empty for all topics together.
         streams: the maximum number of open publish streams. A client has one, and one more for each priority
             that it uses.

@@ -87,11 +87,12 @@ class ReadingCalls(Calls):
         Args:
             topic: a name gives records in order within each partition. A list, or a pattern with ``*`` or
                 ``?``, gives them in the order of the log, and does not support offsets or ``partitions``.
-            payload: a type as handlers take it; ``record.payload`` then decodes the value.
+            payload: a payload type, as for handlers; ``record.payload`` then decodes the value.
             decode: a function that makes ``record.payload`` from the value's bytes, in place of a type.
             start: the first position: "earliest", "latest", a cut, a datetime with a time zone, a time ago
                 ("-15m" or a timedelta), an offset, or offsets by partition. Partitions without an offset
-                start at the earliest. If retention has removed records from a time on, a warning is logged.
+                start at the earliest. The client logs a warning if retention has removed records after a
+                start time.
             end: the exclusive end, in the same forms. The default is the end of the log at the time of the
                 call, or no end with ``follow``.
             where: a condition such as ``key == 'ada'``; only matching records are returned. The client
@@ -99,14 +100,14 @@ class ReadingCalls(Calls):
             skip_redriven: leave out the copies that redrives published; see ``Record.redriven``. A pattern
                 then also leaves out the dead letters of records from the replay's other topics.
             partitions: partition numbers. The default is all partitions.
-            follow: continue with new records as they are committed. Only such a replay continues after a
+            follow: continue with new records as they are committed. Only a following replay survives a
                 timeout of ``asyncio.wait_for(anext(records), ...)``.
-            linearizable: fail if no leader answers, instead of returning what one broker has. While there is
-                a leader, every replay sees all records that were acknowledged before the call.
+            linearizable: fail if no leader answers, instead of reading a possibly stale broker. While there
+                is a leader, every replay sees all records that were acknowledged before the call.
             time_basis: whether times are event times ("record") or append times ("append").
             timeout: the seconds to retry while no broker answers. The default is ``delivery_timeout``.
             on_progress: is called for each message from a broker, with the number of offsets read so far and
-                the number that there were to read at the time of the call.
+                the total when the replay began.
             resume: a ``record.bookmark`` of an earlier replay of the same list or pattern, or its text. The
                 replay continues after that record, and ignores ``start``. With "", it begins at ``start``.
 
@@ -114,8 +115,9 @@ class ReadingCalls(Calls):
             UnknownTopicError, UnknownPartitionError: the topic or partition does not exist.
             OffsetOutOfRangeError: the offset was removed or does not exist yet, or retention has removed
                 records after the cut; ``metadata`` has the valid range.
-            InvalidArgumentError: a position or the condition is invalid, or a cut is from another history.
-            HoldfastError: no broker could be read from for ``timeout`` seconds.
+            InvalidArgumentError: a position or the condition is invalid, or a cut is from another cluster
+                history.
+            HoldfastError: no broker answered for ``timeout`` seconds.
         """
         decode = chosen_decoder(payload, decode)
         bundler = Bundler()
@@ -168,14 +170,14 @@ class ReadingCalls(Calls):
     ) -> AsyncGenerator[Batch, None]:
         """Read like ``replay``, but in batches of columns, which is several times faster.
 
-        ``on_caught_up`` is called once everything that was in the log at the
-        time of the call has been read; a following replay then waits for more.
+        ``on_caught_up`` is called once the replay has read all records that existed when it began; a
+        following replay then waits for more.
 
-        ``resume`` also continues an earlier replay of one topic, at the next offset of each partition that it
-        names. Then repeat ``start`` and ``end``, so that a time window selects the same records.
+        For a single topic, ``resume`` can map partitions to their next offsets. Pass the same ``start`` and
+        ``end`` again, so that a time window selects the same records.
 
-        ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
-        It gets an upper bound of their number, and may raise an exception to end the replay.
+        ``on_missed`` is called instead of the warning if retention has removed records after a start time. It
+        gets an upper bound of their number, and may raise an exception to end the replay.
 
         With ``join``, records that were published one at a time also come in large batches, which is faster.
         The records of such a batch have different append times, so read ``Batch.append_times_us``.
@@ -269,7 +271,7 @@ class ReadingCalls(Calls):
         decode: Callable[[bytes], Any] | None = None,
         timeout: Duration | None = None,
     ) -> Table[Any]:
-        """Return a mapping of each key of a topic to its latest value; it is caught up on entry.
+        """Return a mapping of a topic's keys to their latest values. ``async with`` loads it.
 
         ::
 
@@ -278,10 +280,10 @@ class ReadingCalls(Calls):
                 print(prices["lamp"])
 
         Args:
-            payload: the type of the values, as handlers take it. With None, bytes.
+            payload: the type of the values, as for handlers. The default is bytes.
             decode: a function that makes a value from its bytes, in place of a type.
-            timeout: seconds to retry the entry without hearing from any broker, and seconds for ``put`` and
-                ``delete``. The default is ``delivery_timeout``. An open table retries forever.
+            timeout: the seconds to retry the first load while no broker answers, and the timeout of ``put``
+                and ``delete``. The default is ``delivery_timeout``. An open table retries forever.
 
         Raises (on entry):
             UnknownTopicError: there is no such topic.

@@ -44,7 +44,7 @@ class ReceiveCalls(Calls):
         request_id: str | None = None,
         timeout: Duration | None = None,
     ) -> ReceivedList:
-        """Lease the next records of a group, and return them; an empty list if there are none.
+        """Lease and return the next records of a group. The list may be empty.
 
         Args:
             max_records: the maximum number of records, up to 1,000. A response also ends at 256 KiB.
@@ -59,7 +59,7 @@ class ReceiveCalls(Calls):
 
         Raises:
             UnknownGroupError: the group does not exist, and there is no definition.
-            GroupConflictError: the group has another ordering, or reads none of the definition's topics.
+            GroupConflictError: the group has a different ordering, or reads none of the definition's topics.
             FailedPreconditionError: the group is `at_most_once` or `exactly_once`, which need a member.
             StorageError: the only records left are in a missing or damaged object of the archive.
         """
@@ -105,7 +105,7 @@ class ReceiveCalls(Calls):
 
         Args:
             acks: the tokens of the records that were handled.
-            nacks: the records that were not.
+            nacks: the records that were not handled.
             extensions: for each token, the seconds from now at which its lease is to end.
 
         Raises:

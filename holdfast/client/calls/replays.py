@@ -33,10 +33,9 @@ class NamedReplayCalls(Calls):
         time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> ReplayInfo:
-        """Give a group's handlers that have ``on_replay=`` old records again, while live records go first.
+        """Redeliver old records to a group's handlers that have ``on_replay=``. Live records go first.
 
-        Order holds within the replay, but not between it and live records. The same call again changes
-        nothing.
+        The replay keeps its own order, but is not ordered with live records. The call is idempotent.
 
         Args:
             name: what handlers see as ``record.replay``.
@@ -51,7 +50,7 @@ class NamedReplayCalls(Calls):
             InvalidArgumentError: an argument is malformed, or the end lies before the start.
             UnknownGroupError: there is no such group.
             GroupConflictError: another replay has this name, or the group has a replay that is not done.
-            OffsetOutOfRangeError: retention has removed records from the start on.
+            OffsetOutOfRangeError: retention has removed records after ``start``.
             FailedPreconditionError: the cluster's feature level is below 4.
         """
         now_us = self._connected.effects.wall_us()
@@ -102,7 +101,7 @@ class NamedReplayCalls(Calls):
         """Resume a named replay, or change the rate of one that runs.
 
         Args:
-            rate: the new maximum of records per second; ``math.inf``: no limit. With None, the rate stays.
+            rate: the new maximum of records per second. ``math.inf`` removes the limit, and None keeps it.
 
         Raises:
             UnknownReplayError: there is no replay of this name.
@@ -113,7 +112,7 @@ class NamedReplayCalls(Calls):
         return from_replay((await self._connected.call(Replays.ResumeReplay, request, timeout)).replay)
 
     async def cancel_replay(self, name: str, *, timeout: Duration | None = None) -> None:
-        """End a named replay and delete it, also one that is done. Running calls finish.
+        """Stop and delete a named replay, even a finished one. Running calls finish.
 
         Raises:
             UnknownReplayError: there is no replay of this name.

@@ -35,7 +35,7 @@ class ResolvingCalls(Calls):
         replay: str | None = None,
         timeout: Duration | None = None,
     ) -> Resolved:
-        """Make a record that waits for a retry, or is parked, due now. It keeps its count of attempts.
+        """Retry a waiting or parked record now. The record keeps its count of attempts.
 
         Nothing changes if a worker holds the record; the result then names that worker.
 
@@ -83,7 +83,7 @@ class ResolvingCalls(Calls):
         records: Iterable[RetryingRecord],
         action: Literal["retry", "dead-letter", "discard"],
     ) -> list[Resolved]:
-        """Act on many items of ``retries`` in steps, and skip settled ones. An error keeps earlier steps."""
+        """Apply ``action`` to unsettled items of ``retries``, in steps that a later error does not undo."""
         resolution = "RESOLUTION_" + action.upper().replace("-", "_")
         if resolution not in groups_pb2.Resolution.DESCRIPTOR.values_by_name:
             raise InvalidArgumentError(f"action is 'retry', 'dead-letter' or 'discard', not {action!r}")
@@ -99,11 +99,11 @@ class ResolvingCalls(Calls):
         return done
 
     async def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
-        """Settle records of a group without delivering them, in steps. An error keeps earlier steps.
+        """Settle records of a group without delivering them, in steps that a later error does not undo.
 
         Raises:
             AlreadySettledError: the group has settled one of the records.
-            FencedError: the partition has been sought or has changed its owner meanwhile.
+            FencedError: a seek or a new owner has changed the partition meanwhile.
         """
         left = iter(snapshot(offsets))
         parts = (

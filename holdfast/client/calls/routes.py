@@ -56,7 +56,7 @@ class RouteCalls(Calls):
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
 
-        The same definition again changes nothing. A change keeps the route's position and ignores ``start``.
+        The call is idempotent. A change keeps the route's position and ignores ``start``.
 
         Args:
             topics: the sources, as names or as patterns with ``*`` and ``?``.
@@ -65,11 +65,11 @@ class RouteCalls(Calls):
             new_key: an expression for the key of the copy, such as ``"json.customer"``. With None, the key
                 stays.
             start: "latest", "earliest", an event time, or offsets if there is a single source.
-            dead_letter: the topic for records that give an error. With None, they are only counted.
+            dead_letter: the topic for records that cause an error. With None, they are only counted.
             exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
 
         Raises:
-            InvalidArgumentError: an expression is malformed, or records would go in a circle.
+            InvalidArgumentError: an expression is malformed, or the routes would form a loop.
             UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
             FailedPreconditionError: the cluster's feature level is below 4.
         """
@@ -90,10 +90,10 @@ class RouteCalls(Calls):
         return _positioned(answer)
 
     async def seek_route(self, name: str, to: PositionInput, *, timeout: Duration | None = None) -> RouteInfo:
-        """Move a route, for example back to the records that a wrong condition has passed over.
+        """Move a route, for example back to the records that a wrong condition skipped.
 
-        The route judges all records from there on, so it copies earlier matches a second time. Records that
-        a move forward jumps over count as ``missed``.
+        The route evaluates all records from there on, so it copies earlier matches again. Records that a
+        forward seek skips count as ``missed``.
 
         Args:
             to: as ``start`` of ``set_route``. With offsets by partition, only those partitions move.
@@ -121,7 +121,7 @@ class RouteCalls(Calls):
         return from_route((await self._connected.call(Routes.GetRoute, request, timeout)).route)
 
     async def routes(self, *, timeout: Duration | None = None) -> list[RouteInfo]:
-        """List the routes by name: those for whose target or sources the caller has any grant."""
+        """List the routes by name, except those whose target and sources the caller may not see."""
         found: list[RouteInfo] = []
         request = pb.ListRoutesRequest()
         while True:
@@ -147,7 +147,7 @@ class RouteCalls(Calls):
                 raise
 
     async def wait_for_route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
-        """Return when a route has passed every record that was acknowledged before this call.
+        """Wait until a route has processed every record that was acknowledged before this call.
 
         Raises:
             UnknownRouteError: there is no route of this name.

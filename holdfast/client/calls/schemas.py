@@ -57,13 +57,14 @@ class SchemaCalls(Calls):
     ) -> SchemaInfo:
         """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
 
-        Start-up code can call this after a rollback: an earlier version leaves a newer one in place.
+        Start-up code can call this after a rollback, because setting an earlier version keeps the newer
+        version.
 
         Args:
             schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.
             mode: "enforce" refuses an invalid record with ``SchemaError``; "warn" stores and counts it.
-            force: accept a schema that may refuse values of earlier versions, or the record of a schedule.
-                An earlier version then replaces a newer one.
+            force: accept a schema even if it may refuse older values or a schedule's record. An earlier
+                version then replaces a newer one.
             dry_run: compare the versions and return the result, but store nothing. Schedules and the
                 permission to manage the topic are not checked.
 
@@ -170,7 +171,7 @@ class SchemaCalls(Calls):
             decode: a function that decodes a value, in place of ``schema``.
 
         Raises:
-            FailedPreconditionError: there is nothing to check against.
+            FailedPreconditionError: neither the call nor the topic has a schema.
             HoldfastError: the errors of ``replay``.
         """
         start, end = snapshot(start), snapshot(end)

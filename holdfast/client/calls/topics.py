@@ -154,8 +154,8 @@ class TopicCalls(Calls):
         The settings are those of ``create_topic``.
 
         Args:
-            idempotency_ttl_ms: applies to new keys. From feature level 6 on, earlier keys also expire once a
-                shorter time has passed.
+            idempotency_ttl_ms: applies to new keys. From feature level 6 on, a shorter time also applies to
+                stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
             priority: brokers apply it at once, but open clients keep using the buffer of the old priority.
             archive_after_ms: with 0, no further records move, and archived records stay readable.
@@ -190,10 +190,11 @@ class TopicCalls(Calls):
         archive_after_ms: Milliseconds | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
-        """Replace all settings of a topic: those that are not named go back to their defaults.
+        """Replace a topic's settings, and reset omitted settings to their defaults.
 
-        This call is deprecated: ``change_topic`` takes the same arguments and keeps what is not named. Here,
-        only the settings of compaction and the archive are kept. A warning is logged when another is cleared.
+        This call is deprecated: ``change_topic`` takes the same arguments and keeps omitted settings. This
+        call keeps only the compaction and archive settings, and logs a warning when it clears another
+        setting.
 
         Raises:
             UnknownTopicError: the topic does not exist.

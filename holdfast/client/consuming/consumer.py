@@ -15,16 +15,15 @@ class Subscription(Membership):
     """Yields the records of a group's topics, as an async iterator. Made by ``Client.subscribe``.
 
     Delivery is at least once: after a broken connection or a change of leader
-    the records not acknowledged come again. Iterate in one task, or in
-    several: each record goes to one of them.
+    unacknowledged records are redelivered. If several tasks iterate, each record goes to one task.
     """
 
     async def committed(self, timeout: Duration | None = None) -> dict[tuple[str, int], int]:  # type: ignore[override]
         """Wait until the acknowledgements so far are durable on a majority.
 
         Returns:
-            The group's committed offsets by (topic, partition). Records before such an offset are not
-            delivered again. Of the records after it, only the unacknowledged ones are.
+            The group's committed offsets by (topic, partition). Only unacknowledged records from these
+            offsets on are delivered again.
 
         Raises:
             DeadlineExceededError: not within ``timeout`` seconds.

@@ -40,9 +40,9 @@ class Membership:
     """Yields the records of a defined group, as an async iterator. Made by ``Client.join``.
 
     Answer each record with ``ack``, ``nack``, ``park``, ``reject`` or ``release``, in any order and from
-    any task of this loop. All take effect at once, awaited or not; ``settled()`` waits until they are
-    durable. The member keeps its leases while the process lives and its event loop runs. It leaves its group
-    by itself when the application no longer refers to it or iterates over it.
+    any task of this loop. These calls take effect even if you do not await them; ``settled()`` waits until
+    they are durable. The member keeps its leases while the process lives and its event loop runs. The member
+    leaves its group automatically when the program no longer references or iterates it.
     """
 
     def __init__(self, link: Link, on_end: Callable[[Membership], None] = lambda _: None) -> None:
@@ -66,7 +66,7 @@ class Membership:
 
     @property
     def replay(self) -> str | None:
-        """Return the name of the replay whose records this member gets. With None, it gets live records."""
+        """Return the name of the replay that this member reads, or None for live records."""
         return self._core.hello.replay.name or None
 
     @property
@@ -184,8 +184,8 @@ class Membership:
     async def take(self, limit: int) -> list[Record]:
         """Wait for records and return up to ``limit``; an empty list means that the member is closed.
 
-        In a group ordered by partition, a failed record also takes back the later records of its partition,
-        even those that were already returned.
+        In a group ordered by partition, a nack also revokes the later records of its partition, even if
+        ``take`` has returned them.
 
         Raises:
             InvalidArgumentError: ``limit`` is less than 1.
@@ -230,7 +230,7 @@ class Membership:
         """Acknowledge a record as handled.
 
         Raises:
-            TransactionRequiredError: the group is an exactly-once one; the record stays as it was.
+            TransactionRequiredError: the group is ``exactly_once``; the record stays unsettled.
         """
         # This method runs for every record, so a cheap test comes before each call that it makes.
         if self._core.view.by_transaction:
@@ -327,7 +327,7 @@ class Membership:
         """Stop deliveries until ``resume``. Buffered records can still be taken.
 
         Args:
-            breaker: the group's diagnosis names an open circuit breaker as the reason.
+            breaker: report an open circuit breaker as the reason in the group's diagnosis.
         """
         self._core.pause(breaker=breaker)
         self.link.carry_out()
@@ -362,7 +362,7 @@ class Membership:
 
         Raises:
             DeadlineExceededError: not within ``timeout`` seconds.
-            HistoryChangedError: the cluster was restored, and some of them do not count. The member
+            HistoryChangedError: the cluster was restored, and some acks or nacks are void. The member
                 continues.
             HoldfastError: the membership failed.
         """
@@ -384,7 +384,8 @@ class Membership:
         """Release the buffered records, wait until acks and nacks are durable, and leave the group.
 
         Raises:
-            DeadlineExceededError: acks or nacks did not become durable in time; those records come again.
+            DeadlineExceededError: acks or nacks did not become durable in time; those records are
+                redelivered.
         """
         if self.link.closed:
             return

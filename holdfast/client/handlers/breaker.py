@@ -26,10 +26,10 @@ class Breaker:
 
     Attributes:
         failures: the number of consecutive failed calls that opens the breaker. Rejected records do not
-            count, nor do the retries of a record that has failed while later ones succeeded.
+            count. Nor do a record's retries once later records have succeeded.
         within: the seconds within which these failures must occur. By default, they may take any time.
         rest: the seconds until the handler gets one trial record. Each failed trial doubles the pause, up to
-            five minutes. If that trial was a retry, the pause grows only for retries.
+            five minutes. If the failed trial was a retry, new records keep the shorter pause.
 
     Raises:
         InvalidArgumentError: a number is out of range.

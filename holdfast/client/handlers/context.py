@@ -31,12 +31,12 @@ class Work(Protocol):
 
 
 class Context(Generic[State_co]):
-    """Shows the state of a handler's call. Ask for it with a parameter annotated ``Context``, or named so.
+    """Shows the state of a handler's call. Annotate a parameter as ``Context``, or name it ``ctx``.
 
     ``Context[Resources]`` gives ``state`` the type ``Resources``. Any thread may use a context.
 
     Attributes:
-        group: whose record it is.
+        group: the name of the handler's group.
     """
 
     __slots__ = ("_extend", "_state", "_work", "group")
@@ -69,7 +69,7 @@ class Context(Generic[State_co]):
 
     @property
     def attempt(self) -> int:
-        """Return the attempt: 1 at first, one more for each failure. In a batch of several it is 1."""
+        """Return the attempt number, from 1. It is always 1 for a batch of several records."""
         return self._work.record.attempt
 
     @property
@@ -92,6 +92,6 @@ class Context(Generic[State_co]):
         """Extend the lease of the record or batch to this many seconds from now, even without heartbeats.
 
         Raises:
-            InvalidArgumentError: it is not within 0 seconds and seven days.
+            InvalidArgumentError: ``seconds`` is negative or more than seven days.
         """
         self._extend(seconds_of(seconds, "seconds"))

@@ -256,7 +256,7 @@ class Handler(Generic[P, R]):
         signature: the roles of the function's parameters.
         decode: converts a record's value to the payload, or raises PayloadError.
         name: the function's qualified name, for logs.
-        stacked_on: the handlers that the decorators below this one made of the same function.
+        stacked_on: the handlers that inner ``subscriber`` decorators made from the same function.
         for_replays: the handler of replayed records. With None, the worker takes no replayed records.
 
     Raises:
@@ -456,19 +456,21 @@ def subscriber(
         max_wait: the seconds that the first record of a batch may wait for more records.
         prefetch: the maximum number of records that the worker holds, including those in progress. The
             default is twice ``concurrency`` times ``batch``, and at least 1,000 with ordering by partition.
-            With other orderings it grows to 20 ms of work, up to 2,000 records, except with "at_most_once".
+            With other orderings, the default grows to cover 20 ms of work, up to 2,000 records, except with
+            "at_most_once".
         prefetch_bytes: the approximate maximum size of those records; None means no limit. The records in
             progress may exceed it. It has no effect with "at_most_once".
         retry: the number of attempts, and the delays between them.
         dead_letter: the topic for records that are rejected or have failed their last attempt.
-        create_dead_letter: whether to create that topic if it is missing.
-        timeout: the maximum duration of a call, in seconds. It ends when the handler returns.
+        create_dead_letter: whether to create a missing dead-letter topic.
+        timeout: the maximum duration of a call, in seconds, not counting its commit.
         breaker: pauses the handler while its records keep failing.
         fatal: exceptions that make the record a dead letter without a retry.
         classify: a function that chooses the outcome of an exception. If it returns None, the default rules
             apply.
         around: a function that takes the call's ``Context`` and returns a context manager. The handler runs
-            inside it, in the same thread or task. It may be asynchronous if the handler is.
+            inside it, in the same thread or task. An asynchronous handler may have an asynchronous context
+            manager.
         ack_timeout: the seconds that a worker may be silent before the brokers take its records back. The
             default for a new group is 30.
         on_assigned: called with a list of ``(topic, partition)`` before their first record. It is retried
@@ -486,14 +488,14 @@ def subscriber(
             or text such as "600/m" or "5/h".
         tenant_concurrency: the maximum number of records of one tenant that all members hold together.
         rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
-            ``tenant_rate``. It works with and without ``fair_by``. Waiting for it costs no attempt.
+            ``tenant_rate``. It works with and without ``fair_by``. Waiting costs no attempt.
         where: the group's filter, such as ``"headers.region == 'eu'"``. An empty string means no filter.
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
-            "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.
-        on_unknown_type: what happens to a record whose tag suits none of this worker's handlers of the group.
-            "reject" (default) makes it a dead letter or parks it, and "skip" acknowledges it.
-        on_replay: "run" passes the records of named replays to the handler. A function receives them instead
-            of the handler. With None, the worker gets no replayed records.
+            "dead_letter", which needs ``dead_letter``. None keeps the current value.
+        on_unknown_type: what happens to a record whose type tag matches none of the group's handlers in this
+            worker. "reject" (default) makes it a dead letter or parks it, and "skip" acknowledges it.
+        on_replay: "run" passes the records of named replays to the handler. If you give a function, it
+            receives those records instead. With None, the worker gets no replayed records.
         on_made: called with the new handler.
 
     Raises:

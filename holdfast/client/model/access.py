@@ -23,7 +23,7 @@ class Grant:
 
     identity: str
     action: str
-    #: A name of topics and groups, in which `*` stands for any characters; `topic:` or `group:` restricts it.
+    #: A topic or group name, in which `*` matches any characters; `topic:` or `group:` restricts it.
     pattern: str
 
 

@@ -14,8 +14,8 @@ class ArchiveGap:
 
     Attributes:
         end_offset: the offset after the last of these records.
-        time_us: when they were given up, in microseconds since the Unix epoch. A restore gives the time of
-            the restored state.
+        time_us: when they were given up, in microseconds since the Unix epoch. For a gap from a restore, this
+            is the restored state's time.
     """
 
     topic: str
@@ -34,7 +34,8 @@ class ArchivedTopic:
         records, stored_bytes: the archived records, and their compressed size.
         waiting_records, waiting_bytes: the records that are old enough but still on the brokers, and their
             estimated size.
-        waiting_seconds: how long the oldest of them has been old enough. Up to an hour is normal.
+        waiting_seconds: how long the oldest of these records has been due for the archive. Up to an hour is
+            normal.
         stays_local: why the brokers do not archive the topic in spite of its setting, or empty.
         gaps: the first 100 ranges of records that were given up.
     """
@@ -56,21 +57,21 @@ class ArchiveStatus:
 
     Attributes:
         location: the URL or the directory. It is empty if the cluster has no archive.
-        unconfirmed: the reason for each broker that is not known to read the location. No record moves
-            until each voting broker has read it once.
+        unconfirmed: the brokers that have not confirmed access to the location, each with the reason. No
+            record moves until every voting broker has confirmed.
         problem: why the leader's uploads or deletions fail now, or empty.
-        read_problem: a fetch that failed at the leader in the last minute, or damage that it knows; or empty.
+        read_problem: a download that failed at the leader in the last minute, known damage, or empty.
         topics: the topics that have ``archive_after_ms`` or archived records.
         expired_objects: the number of objects that are no longer needed, and that the leader will delete.
         inherited_objects: the number of unneeded objects from before a recovery, which stay until
             ``set_archive`` is called with ``take_over``.
         unknown_objects: the number of objects that the cluster does not know, as of its last listing.
-        twin: what shows that a copy of the cluster has used the archive, or empty. The cluster then deletes
+        twin: the evidence that a copy of the cluster has used the archive, or empty. The cluster then deletes
             no object until ``set_archive`` is called with ``take_over``.
         damaged_objects: the number of needed objects that were found to be missing or damaged.
-        only_deletions_fail: ``problem`` concerns no upload.
+        only_deletions_fail: ``problem`` concerns only deletions.
         erase_problem: why the leader cannot continue an erase, or empty.
-        warnings: what makes the location unfit. Only ``set_archive`` checks this.
+        warnings: why the location is unsuitable. Only ``set_archive`` checks this.
     """
 
     location: str
@@ -110,7 +111,7 @@ class DamagedObject:
     """Describes an object of the archive that is missing or damaged.
 
     Attributes:
-        damage: its unreadable records. It is empty if the damage lies where the object holds no records.
+        damage: the object's unreadable records, or empty if the damage affects no record.
     """
 
     topic: str
@@ -128,7 +129,7 @@ class ArchiveReport:
         damaged_offsets: the number of offsets that cannot be read.
         damage: the first 1,000 ranges of these offsets.
         objects: all missing and damaged objects, for ``repair_archive`` and ``forget_archived``.
-        marker_missing: the location lacks its marker too, so it may only be unmounted.
+        marker_missing: the location's marker file is missing too, so the location may just be unmounted.
     """
 
     records: int = 0

@@ -28,7 +28,7 @@ class BacklogLimit:
     """Says how far a group may fall behind in a topic before producers are slowed down, and then refused.
 
     Attributes:
-        group: the group, which need not exist yet. After a minute without members it slows no producer.
+        group: the group, which need not exist yet. The limit is suspended after a minute without members.
         max_records: the maximum number of unsettled records, not counting parked ones. 0 means no limit.
         max_lag_ms: the maximum age of the oldest of these records. 0 means no limit. Set at least one limit.
     """
@@ -50,7 +50,7 @@ class GroupBacklog:
     Attributes:
         state: ``"limits"``, or why the limit does not apply: ``"no group"``, ``"not read"`` or ``"no
             members"``.
-        used: the larger used fraction of the two limits. Producers are slowed at 0.5, and refused at 1.
+        used: the used fraction of whichever limit is closer. Producers are slowed at 0.5, and refused at 1.
     """
 
     group: str

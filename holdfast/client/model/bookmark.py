@@ -39,7 +39,7 @@ class Bookmark:
         """Read a bookmark from its text. An empty text gives ``Bookmark()``.
 
         Raises:
-            InvalidArgumentError: the text is no bookmark.
+            InvalidArgumentError: the text is not a bookmark.
         """
         try:
             return cls(*_FIELDS.decode(text.strip().removeprefix(_PREFIX))) if text.strip() else cls()

@@ -20,10 +20,10 @@ class BrokerHealth:
 
     Attributes:
         role: "leader", "follower" or "candidate"; "joining", "standby" or "waiting" if it does not vote;
-            "foreign" if it has another history than the leader; "fenced" after a promotion; or "unreachable".
-        problem: why it gave no answer; then ``info`` is None.
-        lag_entries: log entries by which it is behind the leader. With None, that is not known.
-        unready: why it is not ready, or an empty text if it is. With None, readiness was not asked for.
+            "foreign" if its history differs from the leader's; "fenced" after a promotion; or "unreachable".
+        problem: why the broker did not answer; ``info`` is then None.
+        lag_entries: the broker's lag behind the leader in log entries, or None if unknown.
+        unready: why the broker is not ready, or empty if it is ready. None without ``readiness=True``.
     """
 
     node_id: str
@@ -40,8 +40,8 @@ class ClusterHealth:
     """Describes all brokers together.
 
     Attributes:
-        may_fail: how many more brokers may fail before writes stop. With None, no leader has said so.
-        problem: why the brokers are not one cluster with a leader, and what to do; empty: they are.
+        may_fail: how many more brokers may fail before writes stop. None if no leader answered.
+        problem: why the brokers do not form one cluster with a leader, and what to do, or empty.
         info: the answer of the broker that knows the feature level best, usually the leader.
     """
 

@@ -11,8 +11,8 @@ class CompactionProgress:
 
     Attributes:
         removed: the number of records that the pass has removed.
-        keyless: the number of records without a key that it has met for the first time. They stay.
-        done, total: the progress, in offsets that were not compacted before. A new leader counts anew.
+        keyless: the number of newly scanned records without a key. Compaction keeps them.
+        done, total: the progress, in offsets that were not compacted before. A new leader restarts the count.
     """
 
     removed: int

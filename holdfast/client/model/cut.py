@@ -32,7 +32,7 @@ class Cut:
         """Read a cut from its text, ``cut:HISTORY:INDEX``.
 
         Raises:
-            InvalidArgumentError: the text is no cut.
+            InvalidArgumentError: the text is not a cut.
         """
         found = _TEXT.fullmatch(text.strip())
         if found is None:

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Erased:
-    """Describes a finished erase, or what the erase of a dry run would do.
+    """Describes a finished erase, or the result of a dry run.
 
     Attributes:
         records: the number of records that were removed.
         delayed: the number of delayed records that were removed.
-        other_topics: present and former dead-letter topics and targets of routes that may hold copies, and
-            were not covered.
-        topics: the topics that were covered.
+        other_topics: topics outside the erase that may hold copies: current and former dead-letter topics and
+            route targets.
+        topics: the topics that the erase searched.
         unconfirmed_brokers: brokers that are down or behind. They apply the erase when they catch up.
         hidden_topics: the number of topics that ``other_topics`` leaves out, because you have no grant.
         warnings: why the archive may keep bytes of the records, such as a bucket with versioning.

@@ -23,7 +23,7 @@ class Assigned:
 
 @dataclass(frozen=True, slots=True)
 class AckRefused:
-    """Reports that an acknowledgement does not count. The subscription continues."""
+    """Reports that the broker refused an acknowledgement. The subscription continues."""
 
     topic: str
     partition: int

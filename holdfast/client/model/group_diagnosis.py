@@ -37,15 +37,15 @@ class GroupDiagnosis:
         bottleneck: the cause of the wait. More workers help only with "workers" and "no members".
 
             * "none": no record waits.
-            * "no members": nobody works, or nobody reads the topic of ``place``.
+            * "no members": the group has no members, or none reads the topic of ``place``.
             * "workers": all handlers are busy.
             * "partitions": the group is ordered by partition, and each late partition has its own member.
-            * "key": most records wait for others of the same key, ``name``.
-            * "tenant limit": records wait because tenants such as ``name`` have what their limits allow.
+            * "key": most records wait behind earlier records of the key ``name``.
+            * "tenant limit": tenants such as ``name`` have reached their limits.
             * "rate limit": records wait for the group's ``rate_limit``.
-            * "record": records wait for the one at ``place``, which failed, is parked or takes long.
-            * "resting": members ask for no records: they are paused, or a breaker is open.
-            * "delivery": records are on their way; if it stays so, brokers or the network are too slow.
+            * "record": records wait behind the failed, parked or slow record at ``place``.
+            * "resting": the members are paused, or a breaker is open.
+            * "delivery": records are in transit. If this lasts, the brokers or the network are too slow.
             * "failing": most of the latest calls have failed.
             * "unknown": the broker is of a later release.
         lag: the number of unsettled records.
@@ -57,8 +57,8 @@ class GroupDiagnosis:
         held_up: about how many records wait for ``name`` or ``place``.
         place: topic, partition and offset. For "partitions", it is the partition with the largest lag.
         failing_share: the share of the latest calls that failed, if failures hold the group up; otherwise 0.
-        error: the usual error of the records that began to fail last, up to its first colon, if it is known.
-            If no error prevails, it lists them, as in "KeyError or ValueError".
+        error: the most common error of newly failing records, up to its first colon, if known. If none
+            dominates, several are listed, as in "KeyError or ValueError".
         paused_members: the members that have paused delivery, for example because their breaker is open.
         open_breakers: the paused members that report an open breaker, as workers do from release 0.6 on.
         suspects: the records that are being checked, because two or more workers crashed with them.
@@ -98,7 +98,7 @@ class GroupDiagnosis:
         """Say whether more workers would help, or what else the group waits for.
 
         Args:
-            definition: the group's, by which tenants are told from keys.
+            definition: the group's definition, to distinguish tenants from keys.
         """
         has_failed = self.bottleneck == "resting" and (self.error or self.open_breakers)
         suspects = f"; {self.suspects_in_words()}" if self.suspects else ""

@@ -58,7 +58,7 @@ class GroupDefinition:
         topics: one topic name or several.
         patterns: names with ``*`` and ``?``.
         exclude: names or patterns of topics that ``patterns`` leave out. The dead-letter topic is always left
-            out. With None the group keeps its value, also in ``put_group``.
+            out. None keeps the current value, even in ``put_group``.
         semantics: "at_least_once" (default), "at_most_once" or "exactly_once";
             fixed for the group's life.
         ordering: "partition" (default), "key" or "none"; fixed for the group's life.
@@ -71,8 +71,8 @@ class GroupDefinition:
         start: where the group starts in the topics that exist when its first member joins: "earliest"
             (default), "latest", a datetime with a time zone, or a cut.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record. The default is
-            50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000.
-            From 50,000 on, settled records count only towards a fixed limit of 1,000,000.
+            50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000. At
+            50,000 or more, only unsettled records count, and delivery runs at most 1,000,000 records ahead.
         max_retrying: records of a partition that wait for another attempt: 1 to
             16,384; default 4,096.
         fair_by: "key", or the name of the header that identifies a record's tenant. Tenants then take turns.
@@ -81,15 +81,15 @@ class GroupDefinition:
             or text such as "600/m" or "5/h".
         tenant_concurrency: the maximum number of records of one tenant that all members hold together.
         where: the group's filter, such as ``"headers.region == 'eu'"``. Other records are settled without
-            being delivered. An empty string removes the filter. With None the group keeps it, also in
+            being delivered. An empty string removes the filter. None keeps the current filter, even in
             ``put_group``.
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
-            "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.
+            "dead_letter", which needs ``dead_letter``. None keeps the current value.
         rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
-            ``tenant_rate``. It works with and without ``fair_by``. Waiting for it costs no attempt.
+            ``tenant_rate``. It works with and without ``fair_by``. Waiting costs no attempt.
 
     Raises:
-        InvalidArgumentError: a field has the wrong type, or is none of its choices.
+        InvalidArgumentError: a field has the wrong type or an unknown value.
     """
 
     topics: Sequence[str] | str = ()
@@ -150,10 +150,10 @@ class GroupDefinition:
 
 @dataclass(frozen=True, slots=True)
 class GroupMember:
-    """Describes a member. The group keeps its partitions for ``grace`` seconds after it is gone.
+    """Describes a member. It keeps its partitions for ``grace`` seconds after it disconnects.
 
     Attributes:
-        topics: the topics and patterns that a handler names. If it is empty, the member may read any.
+        topics: the topics and patterns that a handler names. Empty means all the group's topics.
     """
 
     id: str
@@ -170,9 +170,9 @@ class GroupPartition:
 
     Attributes:
         floor: the committed offset: everything below is settled.
-        settled_above: records settled above it.
+        settled_above: settled records above ``floor``.
         retrying: records that wait for another attempt or are parked.
-        owner: id of the member that owns it; empty without one.
+        owner: the id of the partition's owner, or empty.
         fence: the generation since which that member owns the partition.
     """
 
@@ -195,7 +195,7 @@ class GroupInfo:
         implicit: whether a subscription without a definition created the group.
         members, partitions: filled by ``group`` and ``seek_group``.
         filter_errors: the records on which the present filter has failed.
-        last_filter_error: the place of the last such record, the cause, and what to do.
+        last_filter_error: the position of the last such record, the cause, and what to do.
         missed: the records that retention or the deletion of a topic removed before the group had settled
             them. Brokers count them from feature level 5 on. Gaps of the archive count too.
         last_missed_topic, last_missed_at: the topic and the time of the last such removal.
@@ -203,7 +203,7 @@ class GroupInfo:
             cause: failure, death, silence, max_lease, reconnection, leader_change, handover or seek.
         last_redelivery_at: for each of these causes, when it last occurred.
         revision: grows with every change of the definition; see ``put_group``.
-        dropped_topics: the topics and patterns that a handler among the members names, but the group lacks.
+        dropped_topics: the topics and patterns that a running handler names but the definition lacks.
     """
 
     name: str
@@ -243,10 +243,10 @@ class RetryingRecord:
 
     Attributes:
         attempts: the attempts so far.
-        losses: how often the record was suspected or charged because its member died.
+        losses: how often a member's crash made the record a suspect or cost it an attempt.
         due_at: the earliest time of the next delivery, or None if the record is parked until it is restored.
         errors: the last five errors, with their times.
-        traceback: where a handler raised the last error, and its text. It is empty if that is not known.
+        traceback: the traceback of the last error, or empty if unknown.
     """
 
     topic: str
@@ -317,11 +317,11 @@ class RecordInGroup:
 
     Attributes:
         member: the member that holds the record now, if any.
-        retry: its failures, as long as it is not settled.
+        retry: the record's failures, until it is settled.
         dead_letter: topic, partition and offset of its dead letter.
         taken_off: the dead letter was redriven or discarded.
         redriven_as: topic, partition and offset of the copy that a redrive appended to the same topic.
-        caveat: why a record that is done may not have been handled, or a dead one may lack ``redriven_as``.
+        caveat: why a "done" record may not have been handled, or why a dead letter may lack ``redriven_as``.
         filter_error: if the filter failed on the record, the cause and what to do.
     """
 
@@ -337,7 +337,7 @@ class RecordInGroup:
 
     @property
     def outcome(self) -> str:
-        """Return the stage, or "filtered", "failed", "missed" or "unknown" if it is "done" with a caveat."""
+        """Return the stage. A caveat turns "done" into "filtered", "failed", "missed" or "unknown"."""
         if self.stage != "done" or self.caveat is None:
             return self.stage
         return _CERTAIN_OUTCOMES.get(self.caveat, "unknown")
@@ -351,11 +351,11 @@ class RecordInGroup:
 
 @dataclass(frozen=True, slots=True)
 class FoundRecord:
-    """Describes a record, and what each group that reads its topic did with it.
+    """Describes a record and its outcome in each group of its topic.
 
     Attributes:
         appended_at: the append time, or None if retention, compaction or an erase has removed the record.
-        routes: what each route that reads its topic did with it.
+        routes: what each route of the topic did with the record.
         routed_by, routed_from: for a route's copy, the route's name and the position of the original.
     """
 

@@ -53,7 +53,7 @@ class RetryLater(Exception):
 
 
 class PayloadError(Exception):
-    """Reports a value that does not decode into the handler's type. The message never quotes it."""
+    """Reports a value that does not decode into the handler's type. The message omits the value."""
 
 
 class GivenBack(Exception):
@@ -72,7 +72,7 @@ def check_delay(delay: Duration | None, field: str = "delay") -> float | None:
     """Validate a delay and return it in seconds.
 
     Raises:
-        InvalidArgumentError: it is not within 0 seconds and seven days.
+        InvalidArgumentError: the delay is negative or more than seven days.
     """
     if delay is None:
         return None

@@ -14,7 +14,7 @@ class ClientHealth:
         waiting_records: the number of these records.
         retries: the number of retried calls and restarted streams.
         refusals: how often a broker refused records because of overload or a quota.
-        paused_seconds: for how long brokers have asked for a pause, added up over topics.
+        paused_seconds: the pauses that brokers requested, summed over topics.
         circuit_openings: how often the client avoided a broker that kept failing.
         left_alone: the addresses of the brokers that the client avoids now.
         history_changes: how often the client found its cluster restored, recovered or replaced.

@@ -20,9 +20,9 @@ class ActivitySample:
     """Describes about ten seconds of a cluster.
 
     Attributes:
-        appended_per_second, settled_per_second: records of all topics, and of all groups.
-        commit_median, commit_p99: seconds in which the leader committed a write. None: nothing was written,
-            or the broker that led then has stopped since.
+        appended_per_second, settled_per_second: records per second, summed over all topics or groups.
+        commit_median, commit_p99: the leader's commit latency in seconds. None if nothing was written, or if
+            that leader has stopped since.
         lag: records that are not settled, summed over all groups.
         data_bytes: the data of the fullest broker.
     """
@@ -38,7 +38,7 @@ class ActivitySample:
 
 @dataclass(frozen=True, slots=True)
 class Election:
-    """Says which broker became the leader, and when the first running broker heard of it."""
+    """Says which broker became the leader, and when a running broker first noticed."""
 
     term: int
     leader_id: str
@@ -68,7 +68,8 @@ class TopicSummary:
 
     Attributes:
         records: the span of offsets that retention has kept.
-        dead_letters: records that are neither redriven nor discarded. With None, it is no dead-letter topic.
+        dead_letters: records that are neither redriven nor discarded. None unless this is a dead-letter
+            topic.
     """
 
     name: str
@@ -85,7 +86,7 @@ class GroupSummary:
 
     Attributes:
         lag, lag_seconds: records that are not settled, and the age of the oldest.
-        retrying: records that wait for another attempt or are parked; ``parked`` of them.
+        retrying: records that wait for a retry, including the ``parked`` records.
         dead_letter: its dead-letter topic, if it has one that the caller may see.
     """
 
@@ -105,11 +106,11 @@ class Summary:
     """Holds one page of topics and groups.
 
     Attributes:
-        as_of: when the broker counted. With thousands of groups that may be minutes ago.
+        as_of: when the broker computed the figures. With thousands of groups, they may be minutes old.
         topics: the busiest first.
-        groups: the one with the oldest unsettled record first.
-        topic_count, group_count: how many there are on all pages.
-        route_rates: copies a second, by the name of the route.
+        groups: the group with the oldest unsettled record first.
+        topic_count, group_count: the totals over all pages.
+        route_rates: copies per second, by route name.
         failing_filters: with ``failures_only``, the groups whose filter has failed in the last hour. Each has
             a sentence with the count and the last error.
         recent_losses: with ``failures_only``, the groups that have missed records in the last day. Each has
@@ -133,14 +134,15 @@ class StuckRecord:
     """Describes a record that has failed, or that a member has held for long.
 
     Attributes:
-        key: its first 256 bytes. None: the record has no key, or the caller may not consume its topic.
-        since: when it first failed or, without a failure, when the member could begin it.
-        member: the one that holds it, or else the one with which it failed last. Empty: the leader has
-            changed since, or all members have left.
-        retry: its attempts and errors. With None, it has not failed.
+        key: the key's first 256 bytes. None if the record has no key, or if the caller may not consume its
+            topic.
+        since: when the record first failed, or else when the member could begin it.
+        member: the member that holds the record, or that last failed on it. Empty after a leader change, or
+            if all members have left.
+        retry: the record's attempts and errors, or None if it has not failed.
         held_up: later records of its key or partition that wait for it, as far as the leader has read.
-        status: "running" within its declared time, "waiting" for the time that its handler has named,
-            "retrying" after a failure, or "stuck", which alone needs a person. Brokers before 0.8 give None.
+        status: "running" within its time limit, "waiting" for a delay that its handler chose, "retrying"
+            after a failure, or "stuck". Only "stuck" needs a person. Brokers before 0.8 give None.
     """
 
     topic: str

@@ -44,11 +44,11 @@ _UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
 def decoder_for(kind: Any) -> Callable[[bytes], Any]:
     """Return the function with which handlers, replays, tables and scans decode values into a type.
 
-    It raises ``PayloadError`` for a wrong value. A type such as ``Price | None`` gets None for a tombstone.
-    Empty text and bytes stay as they are, because only their topic shows whether they are deletions.
+    The function raises ``PayloadError`` for an invalid value. With a type such as ``Price | None``, a
+    tombstone becomes None. With text or bytes, an empty value stays empty, because it need not be a deletion.
 
     Raises:
-        InvalidArgumentError: nothing can be decoded into it.
+        InvalidArgumentError: the type is not supported.
     """
     bare = bare_type(without_alias(kind))
     if bare in (bytes, bytes | None):

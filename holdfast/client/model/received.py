@@ -24,7 +24,7 @@ class Received:
     """Holds a record that is leased to the caller.
 
     Attributes:
-        token: names this delivery in ``settle``, from any client and after a change of leader.
+        token: identifies this delivery in ``settle``. It is valid from any client, and across leader changes.
         ack_timeout: the seconds after which the record is delivered again unless it is settled or extended.
     """
 
@@ -53,8 +53,8 @@ class Nack:
 
     Attributes:
         kind: "retry" charges an attempt; the others act like the methods of ``Record`` with these names.
-        delay: until the record is delivered again. With None, by the group's retry policy, or parked for
-            good.
+        delay: the time until redelivery. With None, a retry follows the group's policy, and a park lasts
+            indefinitely.
     """
 
     token: str

@@ -22,16 +22,16 @@ class ReplayInfo:
     """Holds the arguments of a named replay, and how far the replay has come.
 
     Attributes:
-        topics: as they were given; empty: all topics of the group.
+        topics: the given topics. Empty means all the group's topics.
         rate: the maximum number of records per second. None means no limit.
-        reason: why the replay waits, or what it has left out; empty: there is nothing to say.
+        reason: why the replay waits or has skipped records, or empty.
         members: handlers that take its records now.
-        total: records of the window that the group had settled, matching or not.
+        total: the group's settled records in the replay's range, before filtering.
         done: the sum of ``handled``, ``filtered`` and ``dead``.
         missed: records that retention removed before they were done, or whose topic was deleted or taken
             from the group.
         retrying: records that wait for a retry or are parked.
-        expected_end: by the speed of the last half minute. With None, not known.
+        expected_end: estimated from the last half minute, or None if unknown.
         handled: records that a handler has acknowledged. None means that the replay was started below
             feature level 5, and the following counts are then 0.
         filtered: records that the brokers skipped, for example because of a condition or compaction.
@@ -60,7 +60,7 @@ class ReplayInfo:
     unsettled: int = 0
 
     def in_words(self) -> str:
-        """Say what has become of the replay's records."""
+        """Summarise the outcomes of the replay's records."""
         if self.handled is None:
             return f"{self.done:,} of {self.total:,} records settled, {self.missed:,} missed"
         others = f"{self.filtered:,} filtered, {self.dead:,} dead, {self.missed:,} missed"

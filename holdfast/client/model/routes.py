@@ -28,12 +28,12 @@ class RouteInfo:
         version: 1 for a new route, and one more with each change.
         defined_by: the identity that set this version.
         reason: why the route waits; empty while it runs.
-        lag: records of the sources that the route has not passed yet.
+        lag: records of the sources that the route has not processed yet.
         routed: copies that the route has appended.
-        errors: records that gave an error or were too large for the target.
+        errors: records that caused an error or were too large for the target.
         missed: records that the route never read, because of retention, a deleted source, a gap in the
             archive or a seek forward.
-        last_error: the latest error, with the place of its record.
+        last_error: the latest error, with its record's position.
         last_error_at: the time of that error. Brokers store it from feature level 5 on.
         exclude: names or patterns of topics that the patterns leave out.
     """
@@ -70,7 +70,7 @@ class RouteVerdict:
 
     Attributes:
         topic: where the route reads the record: the sample's topic, or the target of another route.
-        error: why the record cannot be copied; empty: there is none.
+        error: why the record cannot be copied, or empty.
         to: the topic of the copy or, with an error, of the dead letter. With None, nothing is appended.
         key: the key of the copy.
     """
@@ -90,7 +90,7 @@ class RouteTrial:
 
     Attributes:
         others: records for which the condition is false.
-        examples: up to five different errors, each with the place of a record that gave it.
+        examples: up to five different errors, each with the position of one affected record.
     """
 
     matches: int

@@ -18,11 +18,11 @@ class SchemaInfo:
         document: the JSON Schema.
         mode: "enforce" refuses invalid records; "warn" stores and counts them.
         breaking: this version was forced, and may refuse values that earlier versions allowed.
-        violations: the invalid records that the brokers have seen since their starts and since the last
-            change of the schema or mode. A record that is sent again counts again.
+        violations: the number of invalid records. A restart resets a broker's count, as does a change of
+            schema or mode. A record that is sent again counts again.
         last_violation: the path and rule of one broker's last violation.
             It is empty unless you may consume the topic.
-        warnings: what ``set_schema`` has noticed, and the brokers whose violations could not be counted.
+        warnings: the warnings of ``set_schema``, and the brokers whose violations could not be counted.
     """
 
     topic: str
@@ -39,7 +39,7 @@ class SchemaInfo:
 
 @dataclass(frozen=True, slots=True)
 class SchemaProblem:
-    """Counts the stored records that fail with one error, and gives the place of the first that was read."""
+    """Counts the stored records that fail with one error, and gives the first one's position."""
 
     error: str
     records: int

@@ -28,7 +28,7 @@ class Delayed:
     """Describes a record that waits for its due time. It has no partition and no offset yet.
 
     Attributes:
-        cursor: in a result of ``delayed``, the value of ``after`` that lists the following records.
+        cursor: pass this as ``after`` to ``delayed`` to list the following records.
     """
 
     topic: str

@@ -152,7 +152,7 @@ class Record(NamedTuple, Generic[Payload_co]):
     def redelivered(self) -> bool:
         """Tell whether the record has failed before, or may have been with a member that crashed.
 
-        This is a hint for handlers and ``join``. It does not show a repeat after a seek or an election.
+        This is a hint for handlers and ``join``. It misses redeliveries after a seek or an election.
         """
         return self.attempt > 1 or getattr(self[SUBSCRIPTION_FIELD], "follows_loss", False)
 
@@ -270,7 +270,7 @@ class Batch:
     Attributes:
         topic: the topic's name.
         partition: the partition's number.
-        append_time_us: when the leader appended the batch; with ``join``, its first record.
+        append_time_us: when the leader appended the batch's first record.
         offsets: one per record, ascending.
     """
 
@@ -360,7 +360,7 @@ class Batch:
         return self._picked(self._columns.headers)
 
     def records(self, subscription: Acknowledger | None = None) -> Iterator[Record]:
-        """Yield the records one by one. Each is made only when it is asked for."""
+        """Yield the records, creating each on demand."""
         keys = self.keys if self._columns.has_keys else repeat(None)
         headers = self.headers if self._columns.has_headers else repeat(())
         times = self._append_times
@@ -559,8 +559,8 @@ class PartitionDigest:
     """Holds a partition's digest, which is equal on replicas that agree on all its records.
 
     Attributes:
-        digest_before: as it was before the batch at ``start_offset``; empty: not known.
-        rewrite_digest: covers what compaction and erase have changed; empty: nothing.
+        digest_before: the digest before the batch at ``start_offset``, or empty if unknown.
+        rewrite_digest: the digest of changes by compaction and erase, or empty without any.
         applied_index, rewritten_at: the log index at which the broker read the partition, and that of its
             last rewrite. ``==`` ignores both.
     """

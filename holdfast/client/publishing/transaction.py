@@ -123,8 +123,7 @@ class TransactionResult:
 class Transaction:
     """Publishes and settles records atomically. Get one with ``async with Client.transaction()``.
 
-    Nothing is sent before the end of the block, and nothing happens when it
-    ends with an exception.
+    The client sends the transaction at the end of the block, unless the block raises an exception.
     """
 
     def __init__(
@@ -253,7 +252,7 @@ class Transaction:
         self._request.delays.append(change)
 
     def cancel_delayed(self, topic: str, name: str, *, audit: bool = False) -> None:
-        """Cancel the record that waits under a name. If there is none, the transaction still commits.
+        """Cancel the delayed record with this name. If there is none, the transaction still commits.
 
         Args:
             audit: let a secure cluster record the cancellation in its audit trail.
@@ -270,8 +269,8 @@ class Transaction:
         """Settle a consumed record with the transaction, instead of ``ack``. A repeat has no effect.
 
         Raises:
-            FailedPreconditionError: the record comes from a replay, or the transaction is over. It is also
-                raised, and the transaction abandoned, if two deliveries of one record are consumed.
+            FailedPreconditionError: the record comes from a replay, or the transaction is over. Consuming two
+                deliveries of one record also raises this, and abandons the transaction.
         """
         self._check_open()
         # A record that was handed to another thread refers to its member through a wrapper.
@@ -300,9 +299,10 @@ class Transaction:
                 transaction had no effect; the ``reason`` of ``__cause__`` says which. The other records are
                 delivered again, unless you settle them at once, for example with ``record.nack()``.
             OutcomeUnknownError, DeadlineExceededError: the transaction may have committed. The member keeps
-                the consumed records; ``record.release()`` has them delivered again if it did not commit.
+                the consumed records; after ``record.release()``, they are redelivered unless the transaction
+                committed.
             HistoryChangedError: the cluster was restored since a consumed record was delivered. The restored
-                cluster has all of the transaction or nothing, and delivers again what is not settled there.
+                cluster has all of the transaction or none of it, and redelivers its unsettled records.
             HoldfastError: any error of ``Client.publish``; the transaction had no effect.
         """
         self._check_open()

@@ -52,11 +52,11 @@ class RowsView(Mapping[str, _V]):
         return len(self._rows())
 
     def items(self) -> ItemsView[str, _V]:
-        """Return the keys and values of this moment."""
+        """Return a snapshot of the keys and values."""
         return ItemsView(RowsView[_V](self._rows().copy(), self._decode))
 
     def values(self) -> ValuesView[_V]:
-        """Return the values of this moment."""
+        """Return a snapshot of the values."""
         return ValuesView(RowsView[_V](self._rows().copy(), self._decode))
 
     def _rows(self) -> Rows:

@@ -47,8 +47,8 @@ class TableClient(Protocol):
 class Table(RowsView[_V]):
     """Maps each key of a topic to its latest value, and stays current. Made by ``Client.table``.
 
-    Reading asks no broker. It raises ``PayloadError`` for a key whose value does not decode, and the broker's
-    error once the table has stopped for good, for example because its topic was deleted.
+    Reads are local. A read raises ``PayloadError`` if the value does not decode. If the table has stopped
+    permanently, for example because its topic was deleted, reads raise the broker's error.
 
     Attributes:
         topic: the topic's name.
@@ -92,7 +92,7 @@ class Table(RowsView[_V]):
 
     @property
     def silence(self) -> float:
-        """Return the seconds since a broker was last heard. They stay below 7 while the table is current."""
+        """Return the seconds since a broker's last message: below 7 while the table is current."""
         return self._loaded().silence
 
     @property
@@ -101,7 +101,7 @@ class Table(RowsView[_V]):
         return (0, 0) if self._follower is None else self._follower.progress
 
     async def put(self, key: Key, value: _V, *, timeout: Duration | None = None) -> None:
-        """Publish a key's value, and return when the table shows it or a later one.
+        """Publish a key's value, and wait until the table has this or a later value.
 
         Raises:
             InvalidArgumentError: the key is empty or of another type, or the value is empty.
@@ -116,7 +116,7 @@ class Table(RowsView[_V]):
         await self._write(key, stored, timeout)
 
     async def delete(self, key: Key, *, timeout: Duration | None = None) -> None:
-        """Publish a tombstone for a key, present or not, and return when the table shows that.
+        """Publish a tombstone, even for a missing key, and wait until the table has applied it.
 
         Raises:
             HoldfastError: the errors of ``put``.

@@ -83,7 +83,7 @@ class ClientMetrics:
         self._topic_waits = _Counter(
             meter,
             "holdfast.handler.topic_waits",
-            "Minutes begun in which a handler waited for a missing topic",
+            "Minutes, rounded up, that handlers waited for missing topics",
             "{wait}",
         )
         self._abandoned = _Counter(
@@ -101,7 +101,7 @@ class ClientMetrics:
         self._wake_reconnects = _Counter(
             meter,
             "holdfast.client.wake_reconnects",
-            "Connections that were dead after the process had slept",
+            "Connections found dead after the process was suspended",
             "{connection}",
         )
         self._outboxes: dict[str, tuple[float, float]] = {}
