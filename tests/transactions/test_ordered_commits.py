@@ -153,6 +153,18 @@ async def test_a_refused_call_fails_no_other_and_the_order_holds(bus, wire):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("names", "alone"), [(100, 16), (10, 99)])
+async def test_a_refused_burst_is_tried_in_smaller_merges_unless_it_repeats_names(bus, wire, names, alone):
+    await bus.set_schema("t", {"type": "integer"})
+    calls = [
+        delay(bus, b"x" if n == 50 else b"%d" % n, f"n{n % names}" if n else "first") for n in range(100)
+    ]
+    assert await outcomes(calls) == ["Delayed"] * 50 + [SchemaError.__name__] + ["Delayed"] * 49
+    assert sorted(map(int, await values(bus))) == sorted({0, *range(100 - names, 100)} - {50})
+    assert wire.sizes.count(1) == 1 + alone
+
+
+@pytest.mark.slow
 async def test_large_delays_share_requests_too(bus, wire):
     await asyncio.gather(*[delay(bus, bytes(100_000)) for _ in range(21)])
     assert wire.sizes == [1, 10, 10]

@@ -23,6 +23,8 @@ _MAX_PART_BYTES = 16 << 10
 _MAX_BYTES, _MAX_RECORDS, _MAX_SAMPLED = 1 << 20, 1_024, 64
 #: The record limit of a merge that consumes nothing. It is lower, because no prefetch bounds such a burst.
 _MAX_UNCONSUMED = 256
+#: If brokers refuse such a merge, it is tried in merges of this many parts, so that few parts go alone.
+_RETRY_PARTS = 16
 #: This many merges are in flight at once. The rest of a burst waits for them, at most this many seconds.
 _AT_ONCE, _BURST_SECONDS = 4, 5.0
 #: New parts wait at most this many seconds for commits in flight, so that a stuck commit blocks no other.
@@ -139,12 +141,24 @@ class MergedCommits:
                 merge.send_rest_alone()
 
     async def _send(self, merge: Merge) -> None:
-        answers = {part: answer for part, answer in merge.parts.items() if not answer.done()}
-        places = [place for part in answers for _, records in part._consumed.values() for place in records]
-        if len(set(places)) < len(places):
-            # Two parts consume one record. Brokers can refuse the second only if the parts go separately.
+        parts = [part for part, answer in merge.parts.items() if not answer.done()]
+        places = [place for part in parts for _, records in part._consumed.values() for place in records]
+        names = [(each.topic, each.name) for part in parts for each in part._request.delays if each.name]
+        try:
+            if len(set(places)) < len(places):
+                return  # Two parts consume one record. Brokers can refuse the second only if it goes alone.
+            await self._answer(merge, parts)
+            parts = [part for part, answer in merge.parts.items() if not answer.done()]
+            # Smaller merges would overtake each other, so parts that share a name go alone in their order.
+            if not places and len(parts) > _RETRY_PARTS and len(set(names)) == len(names):
+                starts = range(0, len(parts), _RETRY_PARTS)
+                await asyncio.gather(*[self._answer(merge, parts[at : at + _RETRY_PARTS]) for at in starts])
+        finally:
             merge.send_rest_alone()
-            return
+
+    async def _answer(self, merge: Merge, parts: list[Transaction]) -> None:
+        """Send those of the parts that still wait as one. If brokers refuse that, the parts keep waiting."""
+        answers = {part: answer for part in parts if (answer := merge.parts.get(part)) and not answer.done()}
         try:
             results = await _send_merged(self._begin(), list(answers)) if len(answers) > 1 else []
         except Exception as error:  # noqa: BLE001  (every caller raises it)
@@ -155,8 +169,6 @@ class MergedCommits:
             for answer, result in zip(answers.values(), results, strict=False):
                 if not answer.done():
                     answer.set_result(result)
-        finally:
-            merge.send_rest_alone()
 
 
 async def _send_merged(whole: Transaction, parts: list[Transaction]) -> list[TransactionResult]:
