@@ -174,7 +174,7 @@ def test_the_strict_check_fails_exactly_when_a_new_export_would_differ(data):
     asyncio.run(check())
 
 
-async def test_an_export_has_no_tokens_and_names_what_it_cannot_carry():
+async def test_an_export_has_no_tokens_and_names_the_omitted_entries():
     async with TestBus(bus := connect("127.0.0.1:1")) as test:
         await bus.set_archive("/archive")
         await apply(bus, "[topics.a]\n[topics.gone]\n[groups.orphan]\ntopics = 'gone'")

@@ -38,7 +38,7 @@ async def test_a_second_run_changes_nothing_in_any_spelling_or_encoding(bus):
         assert await planned(bus, text.replace("\n", "\r\n").encode(encoding)) == []
 
 
-async def test_what_the_file_does_not_name_stays(bus):
+async def test_settings_that_the_file_omits_are_kept(bus):
     await bus.pause_schedule("stocktake")
     before, _ = await exported(bus)
     text = """

@@ -85,7 +85,7 @@ async def test_the_plain_check_warns_of_all_that_was_added_by_hand(bus):
     assert await passes(bus, EXAMPLE, strict=False)
 
 
-async def test_the_audit_trail_is_no_drift_until_somebody_changes_it(bus):
+async def test_the_audit_trail_is_no_drift_until_its_settings_change(bus):
     await bus.erase(keys=["ada"], topics=["chores"])
     await bus.topic("holdfast.audit")
     assert await warnings(bus, EXAMPLE) == []

@@ -140,7 +140,7 @@ async def test_the_intact_records_of_a_damaged_object_are_kept(test, client, sto
     assert (await check_up(client, limit=5)).findings == []
 
 
-async def test_only_what_was_shown_and_is_still_lost_is_given_up(client, store):
+async def test_only_reported_records_that_are_still_lost_are_given_up(client, store):
     intact = store.objects.pop(store.name)
     report = await client.verify_archive()
     store.objects[store.name] = intact
@@ -156,7 +156,7 @@ async def test_only_what_was_shown_and_is_still_lost_is_given_up(client, store):
 
 
 @pytest.mark.parametrize("fault", ["down", "unmounted", "unmounted at the read", "mounted after the read"])
-async def test_what_is_only_unreachable_is_never_given_up(client, store, fault, monkeypatch):
+async def test_an_unreachable_object_is_never_given_up(client, store, fault, monkeypatch):
     mounted, bucket = dict(store.objects), store.bucket
     del store.objects[store.name]
     report, names = await client.verify_archive(), []

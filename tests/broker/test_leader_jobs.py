@@ -67,7 +67,7 @@ async def test_one_run_forgets_many_idle_producers() -> None:
             assert producers.count(reader) == 0
 
 
-async def test_what_groups_keep_of_a_deleted_topic_is_swept() -> None:
+async def test_group_rows_of_a_deleted_topic_are_swept() -> None:
     engine = make_engine()
     definition = bus_pb2.GroupDefinition(topics=["t"])
     flow = log_pb2.FlowSettle(topic_id=1, retries=[log_pb2.RetryItem(cause=log_pb2.RETRY_CAUSE_PARK)])

@@ -18,7 +18,7 @@ def node():
     return SimpleNamespace(bridge=bridge, status=status, check=Readiness(bridge, lambda: status).check)
 
 
-async def test_a_broker_is_ready_once_it_has_applied_what_was_acknowledged(node):
+async def test_a_broker_is_ready_once_it_has_applied_all_acknowledged_entries(node):
     node.bridge.barrier.side_effect = [NoLeaderError("cut off"), 70, 90]
     node.bridge.wait_applied.side_effect = [DeadlineExceededError("behind"), None]
     assert [await node.check() for _ in range(4)] == [False, False, True, True]

@@ -56,7 +56,7 @@ def test_unknown_key_names_the_nearest(values: dict[str, object], named: str) ->
     assert named in caught.value.message
 
 
-def test_what_may_be_switched_off_may_be_zero_and_nothing_else() -> None:
+def test_only_settings_that_can_be_switched_off_may_be_zero() -> None:
     off = {"scrub_mib_per_s": 0}
     assert make({"maintenance": off, "delivery": {"rejoin_ms": 0}}).delivery.rejoin_ms == 0
     for section, values in (
@@ -137,7 +137,7 @@ def test_a_quota_beyond_the_address_space() -> None:
         make(quota_bytes=10**23)
 
 
-def test_what_kubernetes_says_of_a_service_is_no_setting() -> None:
+def test_kubernetes_service_variables_are_ignored() -> None:
     """As in a pod beside Services named holdfast, holdfast-peers and holdfast-listen."""
     env = {
         "HOLDFAST_SERVICE_HOST": "10.0.0.11",
@@ -189,7 +189,7 @@ def test_files_of_any_editor_with_sizes_as_people_write_them(tmp_path: Path, enc
     assert (settings.limits.max_record_bytes, settings.limits.max_key_bytes) == (2 << 20, 1024)
 
 
-def test_what_is_no_size_is_named(tmp_path: Path) -> None:
+def test_an_invalid_size_is_refused_by_name(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"limits\.max_batch_bytes: 'lots' is no size"):
         make(limits={"max_batch_bytes": "lots"})
     file = tmp_path / "broker.toml"

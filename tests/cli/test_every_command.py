@@ -101,13 +101,13 @@ def test_every_time_may_be_relative(words, option, monkeypatch):
 
 
 @pytest.mark.parametrize(("text", "minutes"), [("15m", -15), ("-15m", -15), ("+15m", 15), ("NOW", 0)])
-def test_a_time_without_a_sign_lies_back(text, minutes, monkeypatch):
+def test_a_time_without_a_sign_is_in_the_past(text, minutes, monkeypatch):
     monkeypatch.setattr(time, "time_ns", lambda: 10**18)
     assert parse_moment(text, "-") == epoch_us(parse_position(text, "-")) == 10**15 + minutes * 60_000_000
 
 
 @pytest.mark.parametrize("text", ["15m", "+15m"])
-def test_a_due_time_or_an_expiry_without_a_sign_lies_ahead(text):
+def test_a_due_time_or_an_expiry_without_a_sign_is_in_the_future(text):
     assert When.parse(None, text, None).delay == auth._parse_end(text) == timedelta(minutes=15)
 
 

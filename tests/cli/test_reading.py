@@ -12,7 +12,7 @@ from holdfast.cli.framework.times import parse_position
 from holdfast.errors import NoLeaderError
 
 
-def test_an_outage_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_outage_is_reported_once(capsys: pytest.CaptureFixture[str]) -> None:
     outages = Outages("billing")
     gone = holdfast.Disconnected(NoLeaderError("no leader is known"))
     for event in (gone, gone, holdfast.Assigned(1, {("t", 0): 0}), gone):
@@ -25,5 +25,5 @@ def test_an_outage_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
     )
 
 
-def test_longer_ago_than_the_calendar_is_its_beginning() -> None:
+def test_a_time_before_the_calendar_is_clamped_to_its_start() -> None:
     assert parse_position("-9999999d", "--from") == datetime.min.replace(tzinfo=UTC)

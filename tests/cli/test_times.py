@@ -55,7 +55,7 @@ def test_times(text: str, expected: int) -> None:
         ("31.12.2024 14:00 pm", "is not a time"),
     ],
 )
-def test_what_is_no_time_or_could_be_several_is_refused(text: str, message: str) -> None:
+def test_an_invalid_or_ambiguous_time_is_refused(text: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         parse_time(text)
 

@@ -49,7 +49,7 @@ def batch_of(records: records_pb2.Records, count: int | None = None) -> bytes:
     ),
     compression=st.sampled_from(Compression),
 )
-def test_what_was_encoded_comes_back(
+def test_a_batch_round_trips(
     rows: list[tuple[bytes, bytes, int, list[tuple[str, bytes]]]], compression: Compression
 ) -> None:
     values, keys, times, headers = map(list, zip(*rows, strict=True))
@@ -111,7 +111,7 @@ def test_zstd_makes_repetitive_records_small() -> None:
         ([b"a"], None, None, [["no pair"]]),
     ],
 )
-def test_what_cannot_be_encoded(values: list, keys: list, times: list, headers: list) -> None:  # type: ignore[type-arg]
+def test_invalid_columns_are_refused(values: list, keys: list, times: list, headers: list) -> None:  # type: ignore[type-arg]
     with pytest.raises(MalformedBatchError):
         encode_batch(values, keys, times, headers)
 
@@ -169,7 +169,7 @@ def test_malformed_batches_are_refused(data: bytes, message: str) -> None:
         check_batch(data)
 
 
-def test_a_wrong_crc_is_told_apart() -> None:
+def test_a_wrong_crc_raises_corrupt_batch_error() -> None:
     with pytest.raises(CorruptBatchError):
         check_batch(envelope(GOOD.SerializeToString(), count=2, crc=1))
     data = bytearray(encode_batch([b"hello"]))

@@ -38,7 +38,7 @@ async def replayed(client, topic="prices", **options):
 
 
 @pytest.mark.quick
-async def test_one_pass_reports_what_it_has_removed_and_offsets_stay(client):
+async def test_a_pass_reports_its_removals_and_keeps_the_offsets(client):
     async with TestBus(client) as bus, client:
         await prices(client, "a=1", "b=2", "a=3", "=4", "b=5", "c=6")
         assert await client.compact_topic("prices") == 0
@@ -82,7 +82,7 @@ async def test_a_new_handler_gets_the_current_state_and_its_lag_reaches_zero(cli
         assert [each.records for each in await client.lag("cache")] == [0]
 
 
-async def test_a_route_copies_only_what_is_left(client):
+async def test_a_route_copies_only_the_retained_records(client):
     async with TestBus(client) as bus, client:
         await prices(client, "a=1", "b=2")
         await bus.publish("prices", b"3", key="b")

@@ -31,7 +31,7 @@ def database():
 
 
 @pytest.mark.slow
-def test_it_passes_its_own_tests(database):
+def test_the_example_passes_its_own_tests(database):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "parcels"]
     variables = os.environ | {"TEST_DATABASE_URL": database}
     done = subprocess.run(command, cwd=EXAMPLES, env=variables, capture_output=True, text=True, check=False)
@@ -39,7 +39,7 @@ def test_it_passes_its_own_tests(database):
 
 
 @pytest.mark.slow
-def test_it_runs_with_the_commands_of_its_readme(database, environment, tmp_path):
+def test_the_example_runs_with_the_commands_of_its_readme(database, environment, tmp_path):
     migrate, apply, api, relay, worker = COMMANDS
     log, socket = tmp_path / "log", tmp_path / "api"
     with ExitStack() as stack:
@@ -66,7 +66,7 @@ def test_it_runs_with_the_commands_of_its_readme(database, environment, tmp_path
             assert process.wait(60) == 0, log.read_text()
 
 
-def test_its_compose_file_runs_the_same_commands():
+def test_the_compose_file_runs_the_same_commands():
     services = yaml.safe_load((EXAMPLES / "parcels/compose.yml").read_text())["services"]
     for name, command in zip(("migrate", "apply", "api", "relay", "worker"), COMMANDS, strict=True):
         assert services[name]["command"][: len(command)] == command

@@ -168,7 +168,7 @@ def test_a_record_that_is_published_after_a_change_is_judged_by_the_new_filter()
     assert offsets(client) == [1, 0, 1], "a seek brings skipped records back"
 
 
-def test_a_member_that_joins_later_hears_of_the_next_failure():
+def test_a_member_that_joins_later_is_notified_of_the_next_failure():
     world, _ = joined("json.a", ordering=NONE)
     world.publish("t", 0, b"n")
     world.settle_down()

@@ -16,7 +16,7 @@ def opened(at: float = 0.0, **settings: Any) -> Circuit:
     return circuit
 
 
-def test_so_many_failures_in_time_open_it() -> None:
+def test_enough_failures_within_the_window_open_the_breaker() -> None:
     circuit = Circuit(Breaker(failures=3, within=10.0, rest=5.0))
     assert not circuit.failed(0.0)
     assert not circuit.failed(9.0)
@@ -25,7 +25,7 @@ def test_so_many_failures_in_time_open_it() -> None:
     assert circuit.state is CircuitState.OPEN
 
 
-def test_a_success_between_them_counts_anew() -> None:
+def test_a_success_resets_the_failure_count() -> None:
     circuit = Circuit(Breaker(failures=2))
     assert not circuit.failed(0.0)
     assert not circuit.succeeded()
@@ -33,7 +33,7 @@ def test_a_success_between_them_counts_anew() -> None:
     assert circuit.failed(2.0)
 
 
-def test_it_rests_then_lets_one_try() -> None:
+def test_the_breaker_half_opens_after_its_rest_and_closes_on_a_success() -> None:
     circuit = opened(100.0, rest=15.0)
     assert not circuit.tick(114.9)
     assert circuit.state is CircuitState.OPEN
@@ -44,7 +44,7 @@ def test_it_rests_then_lets_one_try() -> None:
     assert circuit.state is CircuitState.CLOSED
 
 
-def test_while_it_is_open_nothing_counts() -> None:
+def test_an_open_breaker_ignores_failures_and_successes() -> None:
     circuit = opened(0.0, rest=15.0)
     assert not circuit.failed(14.0)
     assert not circuit.succeeded()

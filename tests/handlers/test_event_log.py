@@ -31,7 +31,7 @@ def paused(reason: str, partition: int = 0, *, stands: bool = True) -> Paused:
         ("storage", "no space"),
     ],
 )
-def test_a_partition_that_stands_still_says_why(
+def test_a_paused_partition_is_logged_with_its_reason(
     reason: str, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     EventLog("billing", Time()).on_event(paused(reason))
@@ -40,7 +40,7 @@ def test_a_partition_that_stands_still_says_why(
     assert said in line
 
 
-def test_once_a_minute_and_partition(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_pause_is_logged_once_per_minute_and_partition(caplog: pytest.LogCaptureFixture) -> None:
     time = Time()
     event_log = EventLog("billing", time)
     for _ in range(100):
@@ -54,12 +54,12 @@ def test_once_a_minute_and_partition(caplog: pytest.LogCaptureFixture) -> None:
     assert len(caplog.messages) == 3
 
 
-def test_what_the_program_does_itself_is_no_news(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_pause_by_the_client_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     EventLog("billing", Time()).on_event(paused("by_client"))
     assert not caplog.messages
 
 
-def test_an_outage_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     event_log = EventLog("billing", Time())
     event_log.on_event(Assigned(1, {}))
@@ -74,7 +74,7 @@ def test_an_outage_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
     assert {vars(entry)["group"] for entry in caplog.records} == {"billing"}
 
 
-def test_what_the_semantics_mean_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_notice_about_the_semantics_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     event_log = EventLog("billing", Time())
     for _ in range(2):
@@ -82,7 +82,7 @@ def test_what_the_semantics_mean_is_said_once(caplog: pytest.LogCaptureFixture) 
     assert caplog.messages == ["group billing: what a consumer loses is lost"]
 
 
-def test_a_connection_that_comes_and_goes_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_flapping_connection_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     time = Time()
     event_log = EventLog("billing", time)

@@ -106,7 +106,7 @@ FATES: list[tuple[Exception, dict[str, Any], int, str]] = [
 
 
 @pytest.mark.parametrize(("error", "given", "attempt", "text"), FATES)
-async def test_a_failure_says_what_becomes_of_its_record(
+async def test_the_log_of_a_failure_names_the_outcome_of_its_record(
     error: Exception,
     given: dict[str, Any],
     attempt: int,
@@ -252,7 +252,9 @@ async def test_a_call_that_the_end_cancels(start: Run, caplog: pytest.LogCapture
     ]
 
 
-async def test_the_breaker(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_each_change_of_the_breakers_state_is_logged(
+    start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
     down = [True]
 
     async def handle(record: Record) -> None:
@@ -300,7 +302,7 @@ async def test_the_breaker(start: Run, caplog: pytest.LogCaptureFixture) -> None
         ),
     ],
 )
-async def test_a_commit_that_fails(
+async def test_a_failed_commit_is_logged_with_the_outcome_of_its_record(
     error: Exception, told: str, text: str, start: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -354,7 +356,9 @@ async def test_a_record_that_is_taken_away_just_before_its_call_is_not_begun(sta
     assert begun == [6]
 
 
-async def test_a_batch_of_which_one_was_taken_away(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_the_failure_of_a_batch_with_a_lost_record_is_logged(
+    start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
 
     async def handle(orders: list[dict[str, int]], records: list[Record]) -> None:

@@ -45,7 +45,7 @@ def offsets(decisions: list[Any]) -> list[int]:
 # -- the core -----------------------------------------------------------------------------
 
 
-def test_nothing_of_a_partition_is_begun_before_its_hook_has_been_called() -> None:
+def test_no_record_of_a_partition_begins_before_on_assigned_has_run() -> None:
     runner = core(concurrency=4)
     assert runner.assigned({P0: 5, P1: 5}) == [Assign((P0, P1))]
     assert runner.deliver([record(0), record(0, partition=1), record(1)], 0.0) == []
@@ -54,7 +54,7 @@ def test_nothing_of_a_partition_is_begun_before_its_hook_has_been_called() -> No
     assert offsets(runner.opened([P1], 0.0)) == [0]
 
 
-def test_a_partition_is_let_go_when_nothing_of_it_is_at_work() -> None:
+def test_a_partition_is_revoked_after_its_running_call_ends() -> None:
     runner = core()
     runner.assigned({P0: 5})
     runner.opened([P0], 0.0)
@@ -67,7 +67,7 @@ def test_a_partition_is_let_go_when_nothing_of_it_is_at_work() -> None:
     assert not runner.watched
 
 
-def test_a_partition_that_rests_is_let_go_at_once() -> None:
+def test_an_idle_partition_is_revoked_at_once() -> None:
     runner = core()
     runner.assigned({P0: 5})
     runner.opened([P0], 0.0)
@@ -75,7 +75,7 @@ def test_a_partition_that_rests_is_let_go_at_once() -> None:
     assert runner.revoke(*P0, 11.0, 30.0) == [], "once"
 
 
-def test_a_partition_whose_time_is_over_is_let_go_whatever_runs() -> None:
+def test_a_partition_is_revoked_at_its_deadline_although_a_call_runs() -> None:
     runner = core()
     runner.assigned({P0: 5})
     runner.opened([P0], 0.0)
@@ -85,7 +85,7 @@ def test_a_partition_whose_time_is_over_is_let_go_whatever_runs() -> None:
     assert runner.tick(40.0) == [Revoke(P0, 40.0)]
 
 
-def test_at_most_once_what_waits_is_handled_before_a_partition_is_let_go() -> None:
+def test_at_most_once_handles_queued_records_before_a_partition_is_revoked() -> None:
     runner = core(semantics="at_most_once", dead_letter=None)
     runner.assigned({P0: 5})
     runner.opened([P0], 0.0)
@@ -95,7 +95,7 @@ def test_at_most_once_what_waits_is_handled_before_a_partition_is_let_go() -> No
     assert runner.ended(second, None, 2.0)[-1] == Revoke(P0, 30.0)
 
 
-def test_a_partition_that_was_somebody_elses_goes_and_comes() -> None:
+def test_a_partition_that_had_another_owner_meanwhile_is_revoked_and_assigned_again() -> None:
     runner = core()
     runner.assigned({P0: 5, P1: 5})
     runner.opened([P0, P1], 0.0)
@@ -104,7 +104,7 @@ def test_a_partition_that_was_somebody_elses_goes_and_comes() -> None:
     assert runner.assigned({P0: 5}) == []
 
 
-def test_what_was_to_go_and_stayed_comes_with_its_next_record() -> None:
+def test_a_partition_that_stays_after_a_revocation_is_assigned_with_its_next_record() -> None:
     runner = core()
     runner.assigned({P0: 5})
     runner.opened([P0], 0.0)
@@ -114,7 +114,7 @@ def test_what_was_to_go_and_stayed_comes_with_its_next_record() -> None:
     assert offsets(runner.opened([P0], 2.0)) == [0]
 
 
-def test_a_record_that_came_while_its_partition_was_to_go_waits_for_the_next_hook() -> None:
+def test_a_record_that_arrives_during_a_revocation_waits_for_the_next_on_assigned() -> None:
     runner = core(batch=3, max_wait=1.0)
     runner.assigned({P0: 5})
     runner.opened([P0], 0.0)
@@ -126,7 +126,7 @@ def test_a_record_that_came_while_its_partition_was_to_go_waits_for_the_next_hoo
     assert len(begun(runner.opened([P0], 6.0) + runner.tick(8.0))) == 1
 
 
-def test_a_partition_that_came_twice_waits_for_the_later_hook() -> None:
+def test_a_partition_that_is_assigned_twice_waits_for_the_second_on_assigned() -> None:
     runner = core()
     runner.assigned({P0: 5})
     runner.assigned({P0: 9})
@@ -135,7 +135,7 @@ def test_a_partition_that_came_twice_waits_for_the_later_hook() -> None:
     assert offsets(runner.opened([P0], 2.0)) == [0]
 
 
-def test_what_waits_for_a_hook_is_given_back_when_its_partition_goes_or_all_stops() -> None:
+def test_records_that_wait_for_on_assigned_are_released_on_revocation_or_shutdown() -> None:
     runner = core()
     runner.assigned({P0: 5, P1: 5})
     runner.deliver([record(0), record(7, partition=1)], 0.0)
@@ -147,7 +147,7 @@ def test_what_waits_for_a_hook_is_given_back_when_its_partition_goes_or_all_stop
     assert out[-1] == Leave()
 
 
-def test_without_hooks_nothing_is_told() -> None:
+def test_a_runner_without_hooks_schedules_no_hook_calls() -> None:
     runner = core(on_assigned=None, on_revoked=None)
     assert runner.assigned({P0: 5}) == []
     assert runner.revoke(*P0, 0.0, 30.0) == []
@@ -265,7 +265,7 @@ async def test_an_on_assigned_that_takes_too_long_is_cancelled_and_called_again(
     await connection.until(1)
 
 
-async def test_a_slow_on_assigned_is_said_to_be_slow(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_slow_on_assigned_is_logged(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     clock = VirtualClock()
     gate = asyncio.Event()
 
@@ -283,7 +283,7 @@ async def test_a_slow_on_assigned_is_said_to_be_slow(start: Run, caplog: pytest.
 
 
 @pytest.mark.parametrize("how", ["raises", "hangs"])
-async def test_a_partition_goes_whatever_its_hook_does(
+async def test_a_partition_is_given_back_although_on_revoked_fails_or_hangs(
     how: str, start: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     clock = VirtualClock()
@@ -312,7 +312,7 @@ async def test_a_partition_goes_whatever_its_hook_does(
     assert "on_revoked failed for orders[0]; the partitions are given back all the same" in caplog.text
 
 
-async def test_a_partition_that_goes_while_its_on_assigned_runs(start: Run) -> None:
+async def test_a_revocation_waits_for_a_running_on_assigned(start: Run) -> None:
     said: list[Any] = []
     gate = asyncio.Event()
 
@@ -341,7 +341,7 @@ async def test_a_partition_that_goes_while_its_on_assigned_runs(start: Run) -> N
     assert connection.outcomes == {0: "release", 7: "ack"}
 
 
-async def test_a_partition_that_goes_while_its_on_assigned_fails_is_not_tried_again(start: Run) -> None:
+async def test_a_failed_on_assigned_is_not_retried_after_a_revocation(start: Run) -> None:
     clock = VirtualClock()
     calls: list[Any] = []
 
@@ -364,7 +364,7 @@ async def test_a_partition_that_goes_while_its_on_assigned_fails_is_not_tried_ag
     assert (calls, connection.gone) == ([[P0]], [P0])
 
 
-async def test_a_partition_that_goes_before_its_on_assigned_ends_is_put_away_afterwards(start: Run) -> None:
+async def test_on_revoked_follows_an_on_assigned_that_outlasts_the_revocation_deadline(start: Run) -> None:
     clock = VirtualClock()
     said: list[Any] = []
     gate = asyncio.Event()
@@ -398,7 +398,7 @@ async def test_a_partition_that_goes_before_its_on_assigned_ends_is_put_away_aft
     assert connection.gone == [P0]
 
 
-async def test_what_comes_while_the_group_is_left_is_not_told(start: Run) -> None:
+async def test_an_assignment_during_shutdown_calls_no_hook(start: Run) -> None:
     said: list[Any] = []
     gate = asyncio.Event()
 
@@ -468,7 +468,9 @@ class Paid:
 
 
 @pytest.mark.parametrize("handlers", [1, 2])
-async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(handlers: int, start: Run) -> None:
+async def test_on_revoked_follows_an_on_assigned_thread_that_ends_during_shutdown(
+    handlers: int, start: Run
+) -> None:
     """A thread cannot be cancelled: what its on_assigned made is there, and has to be put away."""
     said: list[Any] = []
     begun, gate = threading.Event(), threading.Event()
@@ -539,7 +541,7 @@ async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
 
 
 @pytest.mark.slow
-async def test_what_a_hook_raises_as_all_ends_is_nobodys() -> None:
+async def test_a_hooks_exception_during_cancellation_leaves_no_unretrieved_task_error() -> None:
     """Its task must not be found by the garbage collector, with an exception that nobody has looked at."""
     loop = asyncio.get_running_loop()
     unheard: list[dict[str, Any]] = []
@@ -559,7 +561,7 @@ async def test_what_a_hook_raises_as_all_ends_is_nobodys() -> None:
     assert unheard == []
 
 
-async def test_an_on_assigned_does_not_hold_up_the_end(start: Run) -> None:
+async def test_a_hanging_on_assigned_does_not_delay_shutdown(start: Run) -> None:
     async def came(partitions: list[tuple[str, int]]) -> None:
         await asyncio.Event().wait()
 

@@ -116,7 +116,7 @@ TOLD = {
 
 
 @pytest.mark.parametrize("kind", ["async", "thread"])
-async def test_a_handlers_end_is_told(kind: str, start: Run) -> None:
+async def test_the_result_of_a_handler_settles_its_record(kind: str, start: Run) -> None:
     async def behave_async(order: Order) -> None:
         await asyncio.sleep(0)
         behave(order)
@@ -132,7 +132,7 @@ async def test_a_handlers_end_is_told(kind: str, start: Run) -> None:
     assert sorted(connection.delays, key=str) == [2.5, 60, None, None]
 
 
-async def test_what_a_handler_is_given(start: Run) -> None:
+async def test_a_handler_receives_payload_record_and_context(start: Run) -> None:
     seen: list[Any] = []
 
     async def handle(order: Order, it: Record, ctx: Context) -> None:
@@ -161,7 +161,7 @@ async def test_a_thread_may_extend_its_record(start: Run) -> None:
     assert connection.extended == [(5, 9.0)]
 
 
-async def test_what_a_thread_says_of_its_record_is_told_on_the_loop(start: Run) -> None:
+async def test_a_settlement_from_a_thread_is_sent_on_the_event_loop(start: Run) -> None:
     threads: list[threading.Thread] = []
 
     class Watched(FakeConnection):
@@ -206,7 +206,7 @@ async def test_each_call_starts_from_the_same_context(end: str, start: Run) -> N
     assert seen == [("nobody", 0), ("nobody", 1)]
 
 
-async def test_threads_see_the_context_of_who_started_the_runner(start: Run) -> None:
+async def test_threads_inherit_the_context_variables_of_the_runners_caller(start: Run) -> None:
     who: ContextVar[str] = ContextVar("who", default="nobody")
     seen: list[str] = []
 
@@ -221,7 +221,7 @@ async def test_threads_see_the_context_of_who_started_the_runner(start: Run) -> 
     assert seen == ["me", "me"]
 
 
-async def test_a_function_that_forgets_to_be_async_is_told(
+async def test_a_plain_function_that_returns_a_coroutine_fails_with_a_clear_error(
     start: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def later() -> None: ...
@@ -429,7 +429,7 @@ async def test_a_task_past_its_time_is_cancelled(start: Run) -> None:
     await finish(runner)
 
 
-async def test_a_call_that_finishes_in_spite_of_it_counts(start: Run) -> None:
+async def test_a_call_that_returns_despite_its_cancellation_is_acknowledged(start: Run) -> None:
     async def handle(record: Record) -> None:
         if record.offset == 1:
             try:
@@ -442,7 +442,7 @@ async def test_a_call_that_finishes_in_spite_of_it_counts(start: Run) -> None:
     assert await connection.until(2) == [(1, "ack", ""), (2, "ack", "")]
 
 
-async def test_a_task_that_ignores_it_is_given_up(
+async def test_a_task_that_ignores_its_cancellation_is_abandoned_and_keeps_its_slot(
     start: Run, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(core_module, "CANCEL_GRACE", 0.0)
@@ -465,7 +465,7 @@ async def test_a_task_that_ignores_it_is_given_up(
     await finish(runner)
 
 
-async def test_a_thread_past_its_time_keeps_its_place(start: Run) -> None:
+async def test_a_thread_that_times_out_keeps_its_slot(start: Run) -> None:
     clock = VirtualClock()
     begun, gate, given_up = threading.Event(), threading.Event(), threading.Event()
 
@@ -493,7 +493,7 @@ async def test_a_thread_past_its_time_keeps_its_place(start: Run) -> None:
     await finish(runner)
 
 
-async def test_a_call_cancelled_by_others_is_a_failure_and_the_runner_goes_on(start: Run) -> None:
+async def test_a_call_cancelled_from_outside_fails_and_the_runner_continues(start: Run) -> None:
     tasks: list[asyncio.Task[Any]] = []
 
     async def handle(record: Record) -> None:
@@ -637,7 +637,7 @@ async def test_brokers_that_are_away_do_not_hold_up_an_end_at_once(
     assert "did not answer at shutdown" in caplog.text
 
 
-def test_a_program_that_ends_charges_nobody() -> None:
+def test_calls_cancelled_by_the_programs_exit_are_released() -> None:
     """asyncio.run cancels all tasks at once, in no order: the calls in them did not fail."""
     connections: list[FakeConnection] = []
 
@@ -656,7 +656,7 @@ def test_a_program_that_ends_charges_nobody() -> None:
     assert connections[0].outcomes == {1: "release", 2: "release"}
 
 
-async def test_leaving_at_once(start: Run) -> None:
+async def test_abort_releases_the_record_of_a_running_thread(start: Run) -> None:
     gate = threading.Event()
 
     def handle(record: Record) -> None:
@@ -670,7 +670,7 @@ async def test_leaving_at_once(start: Run) -> None:
     gate.set()
 
 
-async def test_a_hung_thread_keeps_nobody_waiting(start: Run) -> None:
+async def test_a_hung_thread_does_not_delay_an_abort(start: Run) -> None:
     gate = threading.Event()
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(lambda record: gate.wait(60)), connection)
@@ -729,7 +729,7 @@ async def test_a_handler_that_ends_the_program(kind: str) -> None:
     assert connection.outcomes == {1: "retry", 2: "release"}
 
 
-async def test_a_fault_of_ours_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_internal_error_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(lambda record: None), connection)
     monkeypatch.setattr(runner._core, "deliver", lambda *_, **__: 1 / 0)
@@ -737,7 +737,7 @@ async def test_a_fault_of_ours_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> 
         await runner.run()
 
 
-async def test_a_program_that_is_stopped_while_it_begins_ends() -> None:
+async def test_a_stop_during_startup_ends_the_run() -> None:
     nobody: Any = None
 
     async def topic(name: str) -> Any:
@@ -823,9 +823,7 @@ async def test_a_transaction_for_each_record(start: Run) -> None:
 @pytest.mark.parametrize(
     "refusal", [AlreadySettledError("settled"), TransactionRefusedError("nothing was done")]
 )
-async def test_a_commit_refused_because_the_record_is_anothers_costs_nothing(
-    refusal: Exception, start: Run
-) -> None:
+async def test_a_commit_refused_for_a_reassigned_record_releases_it(refusal: Exception, start: Run) -> None:
     async def pay(record: Record) -> None: ...
 
     connection = FakeConnection([record(1)])
@@ -919,7 +917,7 @@ async def test_a_handler_of_batches_is_given_lists(kind: str, start: Run) -> Non
     assert {offset for offset, seconds in connection.extended} == set(range(5))
 
 
-async def test_a_batch_of_one_is_a_list_too(start: Run) -> None:
+async def test_a_batch_of_one_record_is_still_a_list(start: Run) -> None:
     seen: list[Any] = []
 
     async def take(values: list[bytes]) -> None:
@@ -973,7 +971,7 @@ async def test_a_batch_of_which_nothing_parses_is_not_called(start: Run) -> None
     assert ledger.ended == []
 
 
-async def test_a_failed_batch_is_said_to_be_taken_apart(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_the_split_of_a_failed_batch_is_logged(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     async def take(orders: list[Order]) -> None:
         if any(order.id == 3 for order in orders):
             raise ValueError("bad")
@@ -1099,6 +1097,6 @@ async def test_a_transaction_that_the_handler_commits_itself_and_that_is_refused
     assert connection.outcomes == {1: "release", 2: "release"}
 
 
-def test_handlers_of_one_group_are_members_of_their_own() -> None:
+def test_handlers_of_one_group_get_distinct_member_ids() -> None:
     assert list(member_ids("pod-3", ["billing", "ledger", "billing"])) == ["pod-3", "pod-3", "pod-3.2"]
     assert list(member_ids(None, ["billing", "billing"])) == [None, None]

@@ -19,7 +19,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 @pytest.mark.parametrize(
     "folder", ["storage", "cluster", "rpc", "proto", "holdfast", "chaos", "tests", "benchmarks"]
 )
-def test_folder_says_what_it_is(folder: str) -> None:
+def test_each_folder_has_a_design_note(folder: str) -> None:
     text = (ROOT / folder / "DESIGN.md").read_text()
     assert len(text) > 200, f"{folder}/DESIGN.md says too little"
 

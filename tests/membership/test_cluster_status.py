@@ -65,14 +65,14 @@ def test_a_broker_that_went_on_alone_and_its_old_cluster_are_both_shown(answers)
     assert view.problem.index("holdfast export") < view.problem.index("empty their")
 
 
-def test_a_leader_that_has_not_heard_of_its_successor_is_no_other_cluster(answers) -> None:
+def test_a_deposed_leader_does_not_count_as_another_cluster(answers) -> None:
     answers |= {
         node: status(node, LEADER, b"same", term, "n1", "n2") for node, term in (("n1", 3), ("n2", 4))
     }
     assert health_at("n1").problem == ""
 
 
-def test_nobody_waits_for_ever_for_a_new_broker_that_died(answers, monkeypatch) -> None:
+def test_the_wait_for_a_new_broker_ends_when_it_dies(answers, monkeypatch) -> None:
     leader = status("n1", LEADER, b"h", 1, "n1", "n2")
     leader.members[1].connected, leader.members[1].learner = False, True
     answers |= {"n1": leader, "n2": REFUSED}

@@ -129,7 +129,7 @@ async def test_a_stream_keeps_room_for_its_next_request_and_gives_it_back() -> N
     assert admission.bytes == admission.calls == 0
 
 
-async def test_what_is_urgent_has_an_eighth_more_and_goes_first() -> None:
+async def test_urgent_calls_get_an_eighth_more_capacity_and_go_first() -> None:
     admission = Admission(8, 80)
     admission.enter(80)
     with pytest.raises(OverloadedError):

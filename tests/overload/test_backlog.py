@@ -201,7 +201,7 @@ def test_a_topic_without_limits() -> None:
     assert broker.ask() is None
 
 
-def test_what_was_let_through_counts_before_it_is_stored() -> None:
+def test_admitted_records_count_before_they_are_stored() -> None:
     cluster = Cluster(max_records=100)
     backlogs, topic = Broker(cluster).backlogs, cluster.topic
     answers = []
@@ -332,7 +332,7 @@ def test_a_producer_that_comes_now_and_then() -> None:
         assert refused(broker.ask())
 
 
-async def test_producers_that_take_refusals_are_told() -> None:
+async def test_producers_that_accept_refusals_get_a_pause_hint_and_then_an_error() -> None:
     cluster = Cluster(max_records=100)
     broker = Broker(cluster)
     assert await broker.admit(takes_refusals=True) == 0
@@ -369,7 +369,7 @@ async def test_others_are_kept_waiting() -> None:
     assert cluster.passed == pytest.approx(began + 2.25)
 
 
-async def test_those_who_wait_go_on_when_the_limit_is_taken_away() -> None:
+async def test_waiting_publishes_continue_when_the_limit_is_removed() -> None:
     cluster = Cluster(max_records=10)
     broker = Broker(cluster)
     cluster.append(10)
@@ -379,7 +379,7 @@ async def test_those_who_wait_go_on_when_the_limit_is_taken_away() -> None:
     assert cluster.passed < 1
 
 
-async def test_nobody_waits_for_a_broker_that_stops() -> None:
+async def test_waiting_publishes_fail_when_the_broker_stops() -> None:
     cluster = Cluster(max_records=10)
     broker = Broker(cluster)
     cluster.append(10)
@@ -389,7 +389,7 @@ async def test_nobody_waits_for_a_broker_that_stops() -> None:
     assert cluster.passed < 1
 
 
-async def test_those_who_wait_are_few() -> None:
+async def test_waiting_publishes_are_bounded() -> None:
     """They share the room of all publishes, which others need."""
     cluster = Cluster(max_records=10)
     broker = Broker(cluster)

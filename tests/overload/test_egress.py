@@ -80,7 +80,7 @@ async def test_messages_shrink_as_the_room_does() -> None:
 
 
 @pytest.mark.slow
-async def test_a_stream_that_stands_still_is_ended_for_those_that_wait() -> None:
+async def test_a_stalled_stream_is_ended_when_others_wait() -> None:
     egress = Egress(2 * MIB, 2 * MIB, 0.0)
     stalled = [Stream(egress, "a", MIB) for _ in range(2)]
     await settled()

@@ -382,7 +382,7 @@ async def test_a_large_publish_gets_its_turn() -> None:
     assert (shedder.calls, shedder.bytes, shedder.waiting) == (1, 5000, 0)
 
 
-async def test_who_gives_up_leaves_no_trace() -> None:
+async def test_cancelled_waiters_free_their_capacity() -> None:
     shedder = LoadShedder(100, 4000, max_wait_s=0.001)
     assert shedder.enter(800, CRITICAL)
     first = asyncio.ensure_future(shedder.wait(900, CRITICAL, 10, refuse=True))
@@ -410,7 +410,7 @@ async def test_a_refusal_says_when_to_come_back() -> None:
 
 
 @in_virtual_time
-async def test_a_burst_of_large_requests_is_told_to_return_no_faster_than_the_log_stores() -> None:
+async def test_retry_delays_of_large_requests_match_the_speed_of_the_log() -> None:
     shedder = LoadShedder(1024, 48 << 20)
     assert shedder.enter(48 << 20, CRITICAL)
 

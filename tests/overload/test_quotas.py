@@ -71,7 +71,7 @@ def test_first_a_hint_then_a_refusal() -> None:
     run(work, quotas_pb2.Quota(identity="*", bytes_per_second=1000))
 
 
-def test_who_keeps_to_the_hints_is_never_refused() -> None:
+def test_a_caller_that_follows_the_hints_is_never_refused() -> None:
     async def work(quotas: Quotas) -> None:
         for _ in range(1000):
             await asyncio.sleep(await publish(quotas, size=10) / 1000)

@@ -36,7 +36,7 @@ def find_damage(node, table=Table.MARKS):
 
 @pytest.mark.parametrize("table", [Table.MARKS, Table.INDEX])
 @pytest.mark.parametrize("leads", [False, True])
-def test_it_exits_and_names_the_cure(leads, table):
+def test_a_broker_with_damaged_state_exits_and_names_the_remedy(leads, table):
     sim = begin()
     node = sim.leader() if leads else sim.followers()[0]
     find_damage(node, table)
@@ -62,7 +62,7 @@ def test_a_restart_does_not_forget_the_damage_but_an_empty_disk_does():
 
 @pytest.mark.parametrize("absence", ["crash", "pause", "wipe"])
 @pytest.mark.parametrize("leads", [False, True])
-def test_it_stays_until_the_others_are_a_majority(leads, absence, caplog):
+def test_a_damaged_broker_stays_up_until_the_others_are_a_majority(leads, absence, caplog):
     sim = begin()
     away, follower = sim.followers()
     node = sim.leader() if leads else follower
@@ -83,7 +83,7 @@ def test_it_stays_until_the_others_are_a_majority(leads, absence, caplog):
 
 
 @pytest.mark.parametrize("leads", [False, True])
-def test_it_stays_while_the_others_do_not_reach_each_other(leads):
+def test_a_damaged_broker_stays_up_while_the_others_are_partitioned(leads):
     sim = begin()
     leader, (first, second) = sim.leader(), sim.followers()
     node, other = (leader, first) if leads else (first, leader)

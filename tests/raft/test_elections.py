@@ -66,7 +66,7 @@ def test_follower_that_lost_only_its_link_to_the_leader_does_not_disturb() -> No
     sim.settle()
 
 
-def test_a_silent_leader_is_not_named_until_it_is_heard_again() -> None:
+def test_status_names_no_leader_while_the_leader_is_silent() -> None:
     sim = SimCluster(3, seed=6)
     leader = sim.elect()
     alone, other = sim.followers()

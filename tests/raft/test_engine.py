@@ -14,7 +14,7 @@ from holdfast.storage import journal
 from holdfast.storage.port import Writer
 
 
-def test_a_failing_store_ends_the_engine_and_nothing_held_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_store_ends_the_engine_and_sends_no_held_ack(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = SimCluster(3, seed=1)
     leader = sim.elect()
     sim.run_for(0.1)
@@ -67,7 +67,7 @@ def test_run_raises_what_the_store_raised(monkeypatch: pytest.MonkeyPatch) -> No
     assert node.transport.closed
 
 
-def test_what_was_applied_is_durable_once_the_engine_has_stopped() -> None:
+def test_applied_entries_are_durable_once_the_engine_has_stopped() -> None:
     sim = SimCluster(3, seed=6)
     sim.elect()
     sim.settle()

@@ -187,7 +187,7 @@ def test_terms_and_votes_ask_for_a_commit_once() -> None:
     assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (3, "n1")
 
 
-def test_a_missing_row_is_told() -> None:
+def test_a_missing_row_raises() -> None:
     store, journal = fresh(cache=0)
     for index in range(2, 5):
         journal.add(Command(COMMAND, b"x"), index, 1)

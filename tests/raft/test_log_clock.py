@@ -48,7 +48,7 @@ def test_behind_it_time_goes_on_until_the_wall_clock_is_there() -> None:
     assert stamp(clock, clocks) == clocks.wall_us()
 
 
-def test_it_goes_on_from_the_newest_stamp_of_another_leader() -> None:
+def test_the_clock_continues_from_the_newest_stamp_of_another_leader() -> None:
     clocks = Clocks()
     clock = LogClock(clocks)
     clock.met(clocks.wall_us() + HOUR, clocks.seconds)
@@ -78,7 +78,7 @@ def test_a_rewind_is_void_once_another_leader_has_stamped() -> None:
         max_size=30,
     )
 )
-def test_it_never_goes_back_and_a_pause_is_never_short_by_a_clock_that_is_set_back(
+def test_a_wall_clock_set_back_neither_reverses_time_nor_shortens_a_pause(
     steps: list[tuple[float, int, bool]],
 ) -> None:
     clocks = Clocks()

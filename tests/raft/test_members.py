@@ -80,7 +80,7 @@ def test_a_dead_broker_is_replaced() -> None:
     cluster.check_nothing_lost()
 
 
-def test_what_takes_the_place_of_a_standby_stands_by() -> None:
+def test_the_replacement_of_a_standby_does_not_vote() -> None:
     cluster = born(1, spares=2)
     add(cluster, "n2")
     add(cluster, "n3", replaces="n2")
@@ -140,7 +140,7 @@ def _outlives(cluster: SimCluster, lagging: str, lost: str, knows: str) -> None:
     cluster.check_nothing_lost()
 
 
-def test_nobody_is_removed_who_is_needed_for_a_majority() -> None:
+def test_a_broker_that_is_needed_for_a_majority_is_not_removed() -> None:
     cluster = born(3)
     cluster.wipe("n3")
     cluster.start("n3")
@@ -175,7 +175,7 @@ def test_a_broker_that_crashes_after_it_applied_its_removal_cannot_start_again()
     assert isinstance(node.failure, RemovedError)
 
 
-def test_a_removal_that_was_not_committed_lets_nobody_lead_alone() -> None:
+def test_an_uncommitted_removal_lets_no_broker_lead_alone() -> None:
     cluster = born(3)
     old = cluster.elect().node_id
     lost, knows = (node_id for node_id in cluster.ids if node_id != old)
@@ -207,7 +207,7 @@ def test_a_leader_of_two_loses_power_while_it_removes_the_other(power, seed: int
     assert leader.values() == [b"kept", b"later"]
 
 
-def test_a_voter_of_two_that_has_not_heard_of_a_third_does_not_lead_alone() -> None:
+def test_a_voter_of_two_that_missed_the_addition_of_a_third_does_not_lead_alone() -> None:
     cluster = born(2, spares=1)
     leader = cluster.elect().node_id
     lagging = next(node_id for node_id in cluster.founders if node_id != leader)
@@ -355,7 +355,7 @@ def test_an_old_copy_of_a_data_directory_is_recognised() -> None:
     cluster.check_nothing_lost()
 
 
-def test_who_follows_a_newer_leader_is_no_older_copy() -> None:
+def test_a_follower_of_a_newer_leader_is_not_taken_for_an_old_copy() -> None:
     """Entries that only one follower confirmed go when others elect: the old leader has not heard of it."""
     cluster = born(5)
     old = cluster.elect()

@@ -72,7 +72,7 @@ def test_acks_are_not_merged_across_a_refusal() -> None:
     assert [frame.append_reply.success for _, frame in wire.sent] == [True, False, True]
 
 
-def test_what_a_newer_term_has_overtaken_is_not_sent() -> None:
+def test_a_held_ack_of_an_older_term_is_not_sent() -> None:
     outbox, wire = _outbox()
     outbox.hold("n1", _ack(5), ack=True)
     outbox.release(2)

@@ -86,7 +86,7 @@ def lose_a_disk_then_the_leader(nodes: int, seed: int, *, careful: bool) -> SimC
 
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("seed", range(3))
-def test_what_it_confirmed_is_not_lost(nodes: int, seed: int) -> None:
+def test_entries_that_a_wiped_broker_had_confirmed_are_not_lost(nodes: int, seed: int) -> None:
     sim = lose_a_disk_then_the_leader(nodes, seed, careful=True)
     for node_id in sim.ids:
         until_voter(sim, node_id)
@@ -288,7 +288,7 @@ def test_while_another_is_down() -> None:
     sim.check_nothing_lost()
 
 
-def test_its_copies_count_for_nothing_while_it_knows_too_little() -> None:
+def test_a_rejoining_broker_does_not_count_towards_a_majority() -> None:
     """Of three, one is down and one is wiped: no majority remembers, so nothing is acknowledged."""
     sim = SimCluster(3, seed=10)
     leader = sim.elect().node_id
@@ -326,7 +326,7 @@ def test_two_of_five_at_once() -> None:
     sim.check_nothing_lost()
 
 
-def test_a_majority_of_disks_lost_is_not_taken_for_a_birth() -> None:
+def test_losing_a_majority_of_disks_does_not_found_a_new_cluster() -> None:
     """What was acknowledged may be gone: the cluster stands still rather than go on without it."""
     sim = SimCluster(3, seed=12)
     leader = sim.elect().node_id

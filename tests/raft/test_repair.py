@@ -91,7 +91,7 @@ def test_an_index_row_is_repaired() -> None:
     sim.check_nothing_lost()
 
 
-def test_rows_of_the_state_are_told_about_and_not_guessed() -> None:
+def test_damaged_state_rows_are_reported_and_not_guessed() -> None:
     sim = SimCluster(3, seed=3)
     leader = sim.elect()
     assert sim.publish(b"value").ok
@@ -145,7 +145,7 @@ def test_a_damaged_row_is_repaired_before_it_is_applied() -> None:
     sim.check_nothing_lost()
 
 
-def test_a_follower_goes_on_claiming_what_it_cannot_read() -> None:
+def test_a_follower_still_votes_by_an_entry_that_it_cannot_read() -> None:
     """Its copy was counted: a vote that denied it could lose the entry."""
     sim = SimCluster(3, seed=5, settings=NO_CACHE)
     leader = sim.elect()
@@ -175,7 +175,7 @@ def test_a_follower_goes_on_claiming_what_it_cannot_read() -> None:
     sim.check_nothing_lost()
 
 
-def test_a_leader_repairs_what_it_ships() -> None:
+def test_a_leader_repairs_entries_before_it_replicates_them() -> None:
     sim = SimCluster(3, seed=6, settings=NO_CACHE)
     leader = sim.elect()
     assert sim.publish(b"value").ok
@@ -224,7 +224,7 @@ def test_a_leader_that_cannot_ship_ends() -> None:
     sim.check_nothing_lost()
 
 
-def test_what_is_damaged_leaves_in_no_snapshot() -> None:
+def test_damaged_rows_are_repaired_before_a_snapshot_is_sent() -> None:
     sim = SimCluster(3, seed=8, settings=SHORT_LOG)
     sim.elect()
     away = sim.followers()[0]
@@ -314,7 +314,7 @@ def test_a_row_nobody_has_is_given_up() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_one_rotten_node_of_three_loses_nothing(seed: int) -> None:
+def test_corruption_on_one_node_of_three_loses_nothing(seed: int) -> None:
     sim = SimCluster(3, seed=seed, settings=replace(SHORT_LOG, cache_bytes=0))
     rng = random.Random(seed)
     bad = sim.nodes[rng.choice(sim.ids)]

@@ -49,7 +49,7 @@ def test_a_follower_takes_the_time_of_a_slow_log_for_no_queue() -> None:
     assert queue.waited_s < 0.02
 
 
-def test_what_waits_is_appended_together_and_in_order() -> None:
+def test_queued_proposals_are_appended_together_and_in_order() -> None:
     sim = SimCluster(3, seed=2)
     leader = sim.elect()
     before = leader.store.commits
@@ -105,7 +105,7 @@ def test_deposed_leader_learns_that_nothing_was_done() -> None:
     assert b"replaced" not in leader.values()
 
 
-def test_what_rests_on_what_a_leader_knows_is_done_by_that_leader_alone() -> None:
+def test_a_proposal_bound_to_a_term_is_appended_only_by_that_terms_leader() -> None:
     sim = SimCluster(3, seed=5)
     leader = sim.elect()
     assert leader.engine is not None
@@ -172,7 +172,7 @@ def test_too_large_an_operation() -> None:
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
-def test_read_barrier_sees_what_was_acknowledged_before(where: str) -> None:
+def test_a_read_barrier_sees_earlier_acknowledged_writes(where: str) -> None:
     sim = SimCluster(3, seed=11)
     leader = sim.elect()
     node = leader if where == "leader" else sim.followers()[0]
@@ -265,7 +265,7 @@ def test_followers_without_room_make_the_leader_refuse(monkeypatch: pytest.Monke
     assert sim.publish(b"again").ok
 
 
-def test_one_follower_without_room_is_a_minority(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_follower_with_a_full_disk_does_not_stop_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = SimCluster(3, seed=18)
     sim.elect()
     sim.run_for(0.1)
@@ -322,7 +322,7 @@ def shown(node: SimNode) -> list[bytes]:
         return LedgerMachine.values(reader)
 
 
-def test_what_a_result_tells_of_is_visible_with_it() -> None:
+def test_a_write_is_visible_when_its_result_arrives() -> None:
     """Before the leader's own disk has it: a majority has, or there would be no result."""
     sim = SimCluster(3, seed=16)
     leader = sim.elect()
@@ -350,7 +350,7 @@ def test_followers_hear_of_a_commit_within_a_few_milliseconds() -> None:
             assert len(node.values()) == i + 1
 
 
-def test_what_is_queued_while_the_leader_appends_has_waited_no_negative_time(
+def test_a_proposal_queued_during_an_append_has_no_negative_wait(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     sim = SimCluster(3, seed=18)

@@ -18,7 +18,9 @@ def status(node: SimNode) -> EngineStatus:
     return node.engine.status()
 
 
-def test_no_room_is_said_while_only_large_publishes_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_reports_no_room_while_only_large_publishes_are_refused(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     sim = SimCluster(3, seed=31, settings=EngineSettings(storage_reserve=2 * MIB, follower_reserve=MIB))
     leader = sim.elect()
     free = 10**12
@@ -40,7 +42,7 @@ def test_no_room_is_said_while_only_large_publishes_are_refused(monkeypatch: pyt
     assert status(leader).has_room
 
 
-def test_no_room_is_said_while_all_publishes_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_reports_no_room_while_all_publishes_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = SimCluster(3, seed=32)
     sim.elect()
     for node in sim.nodes.values():

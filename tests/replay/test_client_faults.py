@@ -59,7 +59,7 @@ def test_no_gap_and_no_repeat(cuts: list[int | None], message_batches: int, corr
     asyncio.run(run())
 
 
-async def test_a_broker_that_serves_replays_is_not_left_alone() -> None:
+async def test_interrupted_replays_do_not_open_the_circuit_of_a_working_broker() -> None:
     async with (
         FakeCluster(1, 1) as cluster,
         holdfast.connect(cluster.endpoints, breaker_failures=2) as bus,
@@ -84,7 +84,7 @@ async def test_the_end_is_that_of_the_call_even_after_a_break() -> None:
         assert len(cluster.replays) == 2
 
 
-async def test_following_goes_on_after_a_break() -> None:
+async def test_a_following_replay_resumes_after_a_disconnect() -> None:
     async with FakeCluster(2, 1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 40)
         seen = []
@@ -160,7 +160,7 @@ async def test_columns_and_records_agree() -> None:
             first.ack()
 
 
-async def test_no_broker_left(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_replay_raises_when_no_broker_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 10)
         await cluster.nodes[0].stop()

@@ -46,7 +46,7 @@ def test_nothing_to_do() -> None:
 
 
 @pytest.mark.quick
-def test_by_time() -> None:
+def test_retention_by_time_trims_the_older_records() -> None:
     replica = Replica(STEP)
     topic_id = replica.topic("t", retention_ms=10_000)
     fill(replica, topic_id, 30)
@@ -68,7 +68,7 @@ def test_a_size_limit_never_removes_the_newest_batch(level: int, left: int) -> N
     assert state(replica, topic_id).start_offset == 12 - left
 
 
-def test_by_size() -> None:
+def test_retention_by_size_trims_to_the_limit() -> None:
     replica = Replica(STEP)
     topic_id = replica.topic("t")
     fill(replica, topic_id, 30)

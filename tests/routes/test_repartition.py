@@ -268,7 +268,7 @@ async def test_acks_behind_a_parked_record_that_retention_has_removed_still_coun
     assert [n for n in await work(test, "new", ordering="none") if n >= 700] == [707]
 
 
-async def test_a_group_that_reads_both_topics_keeps_what_it_has_settled_in_either(bus, test):
+async def test_a_group_that_reads_both_topics_keeps_its_settled_records_of_either(bus, test):
     await publish(bus, range(21))
     await work(test, "old", fails=[0, 1], ordering="key")
     await start(bus, "old", "new")

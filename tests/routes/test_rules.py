@@ -105,7 +105,7 @@ def test_a_target_cannot_be_deleted_and_a_source_is_read_again_when_it_comes_bac
     assert not bus.w.count(Table.ROUTES)
 
 
-def test_a_step_counts_once_whoever_proposes_it():
+def test_a_step_counts_once_even_if_two_leaders_propose_it():
     bus = Routed("a", "out")
     bus.do(set_route("r", "a", to="out"))
     bus.publish("a", record(b"1"))
@@ -159,7 +159,7 @@ def test_level_3_knows_no_routes():
 
 
 @pytest.mark.parametrize(("level", "missed"), [(4, 0), (5, 2)])
-def test_a_route_misses_what_it_had_not_passed_of_a_deleted_source(level, missed):
+def test_a_route_misses_the_unread_records_of_a_deleted_source(level, missed):
     bus = Routed("a", "b", "out", level=level)
     bus.do(set_route("r", "a", to="out"))
     bus.publish("a", record(b"1"))

@@ -104,7 +104,7 @@ async def test_both_checks_name_a_renamed_field_unless_the_type_reads_the_old_na
     assert not (await bus.check_schema("t", both)).ignored
 
 
-async def test_a_publisher_is_told_once_of_a_value_that_is_not_read_back(bus, caplog):
+async def test_a_publisher_is_warned_once_of_a_value_that_does_not_round_trip(bus, caplog):
     excluding, counting = create_model("Sale", cents=(int, Field(0, exclude=True))), order(("count", int))
     await bus.publish_many("t", [excluding(), *[excluding(cents=9), counting(Decimal(1), 1.5)] * 9])
     assert caplog.text.count("Sale.cents gets another value") == caplog.text.count("$.count") == 1
@@ -139,7 +139,7 @@ async def test_a_type_that_only_just_fitted_in_release_0_5_can_still_be_set(bus)
         ({}, None),
     ],
 )
-async def test_a_document_that_does_not_mean_what_it_seems_to_gets_a_warning(bus, document, warning):
+async def test_a_misleading_schema_document_gets_a_warning(bus, document, warning):
     found = (await bus.set_schema("t", document, dry_run=True)).warnings
     assert [warning in each for each in found] == ([True] if warning else [])
 

@@ -325,7 +325,7 @@ async def test_a_change_is_compared_with_all_versions_since_the_last_forced_one(
     assert await bus.schema("orders", 9) is None
 
 
-async def test_of_concurrent_changes_only_equal_ones_succeed_together(bus):
+async def test_concurrent_changes_succeed_together_only_if_they_are_equal(bus):
     changes = [bus.set_schema("orders", kind) for kind in (WithNote, WithNote, WithNumber)]
     first, same, other = await asyncio.gather(*changes, return_exceptions=True)
     assert first.version == same.version == 2

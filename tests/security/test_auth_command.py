@@ -84,7 +84,9 @@ def test_a_grant_is_given_and_taken_back(bus: Bus, capsys: pytest.CaptureFixture
     assert bus.done[:2] == [("billing", "publish", "orders.*")] * 2
 
 
-def test_who_is_allowed_by_other_means_stays_so(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
+def test_disallow_warns_when_another_grant_still_allows_the_action(
+    bus: Bus, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["auth", "disallow", "billing", "publish", "orders.eu"]) == 0
     assert "there are: publish orders.*. True: publish" in capsys.readouterr().err
 
@@ -145,7 +147,7 @@ def test_ends_of_tokens(text: str, end: Any, bus: Bus) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "soon", "90", "99999999999999d"])
-def test_what_is_no_end(text: str, bus: Bus) -> None:
+def test_an_invalid_expiry_is_refused(text: str, bus: Bus) -> None:
     assert run(["auth", "token", "create", "billing", "--expires", text]) == USAGE
     assert bus.done == []
 
@@ -200,7 +202,7 @@ def test_a_worker_of_a_defined_group_gets_the_group_and_its_topics(bus):
         ({"patterns": ["eu.*"], "topics": ["orders"]}, ""),
     ],
 )
-def test_allow_worker_names_what_it_grants_beyond_the_topics_of_the_group(bus, capsys, sources, excess):
+def test_allow_worker_warns_of_grants_beyond_the_topics_of_the_group(bus, capsys, sources, excess):
     bus.group = AsyncMock(return_value=SimpleNamespace(definition=GroupDefinition(**sources)))
     assert run(["auth", "allow-worker", "stats", "counts", "--json"]) == 0
     warning = capsys.readouterr().err

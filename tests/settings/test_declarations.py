@@ -111,6 +111,6 @@ def test_defaults_and_bounds_are_read_as_they_are_written(setting):
         ("start", "2026-01-02T00:00:00.000001Z", datetime(2026, 1, 2, microsecond=1, tzinfo=UTC)),
     ],
 )
-def test_what_people_write(name, given, value):
+def test_written_values_parse_and_round_trip(name, given, value):
     parsed = ALL[name].parse(given)
     assert parsed == value == ALL[name].parse(ALL[name].format(parsed))

@@ -357,7 +357,7 @@ def test_an_ignored_copy_does_not_hide_the_real_promotion(make):
     assert sites.cluster.run_until(sites.fenced, 20)
 
 
-def test_a_standby_that_has_heard_of_a_promotion_cannot_be_promoted_beside_it(make):
+def test_a_standby_that_knows_of_a_promotion_cannot_be_promoted_too(make):
     sites = make(2)
     old = sites.core("n3").journal.history
     sites.cluster.crash("n1")

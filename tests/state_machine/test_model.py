@@ -269,7 +269,7 @@ def random_group_op(rng: random.Random, r: Reader) -> bytes:
             return group_kit.drop(group)
 
 
-def test_replicas_agree_whatever_their_turns() -> None:
+def test_replicas_agree_despite_different_commits_and_restarts() -> None:
     """The same entries: commits at other places, aborts and restarts in between."""
     for seed in range(15):
         rng = random.Random(seed)

@@ -11,7 +11,7 @@ from holdfast.rpc.settings import Telemetry as Settings
 LIMIT = 2000
 
 
-def test_series_are_bounded_and_what_is_beyond_is_still_counted() -> None:
+def test_series_are_bounded_and_the_overflow_is_still_counted() -> None:
     made = telemetry.start(
         Settings(enabled=True, prometheus="127.0.0.1:0"), node_id="n1", cluster_id="c1", version="0"
     )

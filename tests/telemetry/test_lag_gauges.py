@@ -52,7 +52,7 @@ def shown(moment: GroupsMoment) -> list[tuple[str, str, int, int]]:
     return [(lag.group, lag.topic, lag.partition, lag.records) for lag in moment.lags]
 
 
-async def test_what_they_show() -> None:
+async def test_the_gauges_show_lag_retries_and_members() -> None:
     async with Served(make_engine()) as served:
         await topic(served, "t", records=5)
         await put(served, "g", "t")

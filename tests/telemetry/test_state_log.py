@@ -53,7 +53,7 @@ def test_each_leader_is_named_once(caplog: pytest.LogCaptureFixture) -> None:
     assert facts(caplog.records[1], "leader", "term") == ("n3", 6)
 
 
-def test_a_lost_majority_is_said_at_its_start_and_at_its_end(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_lost_majority_is_logged_at_its_start_and_at_its_end(caplog: pytest.LogCaptureFixture) -> None:
     log = LeaderLog(5.0)
     log.look(progress("n1"), status("n2", "n3"), 0.0)
     for now in range(1, 60):
@@ -139,7 +139,7 @@ def room(log: RoomLog, now: float, usage: Usage | None = None, *, leader: str = 
     log.look(status(leader=leader, has_room=usage is None, usage=given), now)
 
 
-def test_refused_publishes_are_said_at_the_start_and_at_the_end(caplog: pytest.LogCaptureFixture) -> None:
+def test_refused_publishes_are_logged_at_the_start_and_at_the_end(caplog: pytest.LogCaptureFixture) -> None:
     log = RoomLog(8 * MIB, MIB)
     for now in range(100):
         room(log, now, Usage(57 * MIB, 64 * MIB, 1000 * MIB) if 10 <= now < 90 else None)
@@ -174,7 +174,7 @@ def test_room_that_comes_and_goes_does_not_fill_the_log(caplog: pytest.LogCaptur
 # -- dead letters ---------------------------------------------------------------------------
 
 
-def test_dead_letters_are_said_once_a_minute_for_each_group(caplog: pytest.LogCaptureFixture) -> None:
+def test_dead_letters_are_logged_once_a_minute_for_each_group(caplog: pytest.LogCaptureFixture) -> None:
     log = DeadLetterLog()
     for now in range(100):
         log.hear(RecordsDied("billing", 2, "billing.dead"), now)
@@ -258,7 +258,7 @@ async def test_a_change_of_leader_is_logged_as_it_happens(caplog: pytest.LogCapt
     ]
 
 
-async def test_a_fault_of_the_log_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_fault_of_the_state_log_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     def broken() -> EngineStatus:
         raise RuntimeError("a fault")
 

@@ -124,7 +124,7 @@ def test_events_and_gauges_reach_the_prometheus_text() -> None:
     }
 
 
-def test_what_becomes_of_records_is_counted_per_group() -> None:
+def test_outcomes_of_records_are_counted_per_group() -> None:
     made = start(prometheus="127.0.0.1:0")
     try:
         made.sink(delivery.RecordsHeard("billing", 5, 2))

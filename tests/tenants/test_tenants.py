@@ -143,7 +143,7 @@ def test_a_failed_record_waits_for_earlier_ones_of_its_key_after_fair_by_changed
     assert w.flow.window.floor == 2
 
 
-def test_what_a_lost_member_had_is_read_when_its_turn_comes():
+def test_a_lost_members_records_are_read_only_when_they_are_redelivered():
     w = world()
     for _ in range(50):
         append(w, "a")

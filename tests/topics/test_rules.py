@@ -16,7 +16,7 @@ from tests.support.replica_kit import Replica, append, commit, create, delete, t
 SMALL = StateLimits(max_topics=3, max_partitions_per_topic=4, max_partitions=8, step_rows=16)
 
 
-def test_a_topic_has_what_was_asked_for() -> None:
+def test_a_new_topic_has_the_requested_partitions_and_limits() -> None:
     replica = Replica()
     topic = replica.do(create("flights", 12, max_record_bytes=1000, retention_ms=5, retention_bytes=7)).topic
     assert (topic.id, topic.name, topic.partitions) == (1, "flights", 12)
@@ -149,7 +149,7 @@ def test_events() -> None:
     assert seen == [TopicCreated(topic_id, "t", 2), TopicUpdated(topic_id, "t"), TopicDeleted(topic_id, "t")]
 
 
-def test_an_update_keeps_the_stored_value_of_what_is_to_stay_unchanged() -> None:
+def test_an_update_keeps_the_stored_values_of_unchanged_fields() -> None:
     def change(*unchanged: str) -> bytes:
         limits = {"retention_ms": 1, "retention_bytes": 2, "max_record_bytes": 3}
         return encode_op(log_pb2.Op(update_topic={"name": "t", "limits": limits, "unchanged": unchanged}))

@@ -67,7 +67,7 @@ def test_limits_are_those_of_the_level(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_digests_follow_from_what_is_kept_on_both_sides_of_a_level(seed: int) -> None:
+def test_digests_are_recomputed_correctly_across_a_level_change(seed: int) -> None:
     replica = Replica(level=FIRST)
     log = RandomLog(Random(seed), lambda: replica.w)
     covered = 0

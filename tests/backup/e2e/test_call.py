@@ -55,7 +55,7 @@ async def test_a_broker_serves_few_backups_at_once(tmp_path: Path, monkeypatch: 
         assert error_of(refused.value)[1] == "OVERLOADED"
 
 
-async def test_a_reader_that_stands_still_loses_its_transaction(
+async def test_a_stalled_reader_loses_its_transaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(backup, "_STALLED_S", 0.0)

@@ -74,7 +74,7 @@ def test_systems_keep_the_order_of_the_catalog(tmp_path: Path) -> None:
     assert found.systems == ["holdfast", "redis"]
 
 
-def test_a_system_without_its_library_is_told_as_missing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_system_without_its_library_is_reported_as_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     def absent(name: str) -> type[Cluster]:
         raise ImportError("No module named 'pika'")
 
@@ -106,7 +106,9 @@ def test_every_round_begins_with_another_system() -> None:
     ]
 
 
-def test_a_row_runs_what_is_its_own(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_system_runs_only_the_workloads_that_it_supports(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     class Part(holdfast.Cluster):
         workloads = frozenset({"pipelined-1k", "replay-1k"})
 

@@ -51,7 +51,7 @@ def test_a_note_stands_beside_the_figure() -> None:
     }
 
 
-def test_a_publisher_that_was_behind_is_told() -> None:
+def test_a_publisher_that_missed_its_rate_is_reported() -> None:
     figures = {"p50": 1.0, "p99": 2.0, "rate": 100.0}
     run = document(
         (0, "nats", "latency-half", cell(kept=0.63, **figures)),

@@ -77,7 +77,7 @@ def test_a_row_of_some_workloads_stands_in_their_tables_only(tmp_path: Path) -> 
     assert Document.read(tmp_path / "run.json") == run
 
 
-def test_rounds_that_differ_are_told() -> None:
+def test_the_spread_between_rounds_is_reported() -> None:
     cells = [(i, "nats", "pipelined-100", cell(rate=r, records=1)) for i, r in enumerate((9.0, 10.0, 12.0))]
     assert "Rounds differ by at most 30% of the median (NATS <R3>, 100 B).  " in tables(
         document(*cells, rounds=3)
@@ -100,7 +100,7 @@ def test_numbers_have_two_significant_digits(value: float, text: str) -> None:
     assert number(value) == text
 
 
-def test_the_chart_is_well_formed_and_shows_who_does_not_fsync() -> None:
+def test_the_chart_is_well_formed_and_marks_systems_without_fsync() -> None:
     root = ElementTree.fromstring(chart(_rates(400_000.0, 40_000.0)))
     bars = {rect.get("class"): rect for rect in root.iter(f"{_SVG}rect")}
     assert set(bars) == {"bar us", "bar loose"}
@@ -110,7 +110,7 @@ def test_the_chart_is_well_formed_and_shows_who_does_not_fsync() -> None:
     assert "prefers-color-scheme: dark" in (root.findtext(f"{_SVG}style") or "")
 
 
-def test_the_report_tells_versions_and_who_is_missing() -> None:
+def test_the_report_lists_versions_and_missing_systems() -> None:
     text = report(_rates(2.0, 1.0))
     assert text.startswith("The machine had 2 cores")
     assert "* Holdfast: 0.1" in text
@@ -145,7 +145,7 @@ def test_the_machine_is_the_median_of_its_moments() -> None:
     assert Machine.median(moments) == replace(MACHINE, load=0.0, sync_ms=0.3)
 
 
-def test_what_is_no_run_is_refused(tmp_path: Path) -> None:
+def test_a_malformed_run_file_is_refused(tmp_path: Path) -> None:
     (tmp_path / "run.json").write_text('{"rounds": "three"}')
     with pytest.raises(ValueError, match=r"run\.json"):
         Document.read(tmp_path / "run.json")

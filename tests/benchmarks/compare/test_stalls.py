@@ -113,7 +113,7 @@ async def test_the_worker_s_note_is_kept(tmp_path: Path) -> None:
     assert (await cell._Conversation(Nowhere(tmp_path), said).run())["note"] == "fewer kills: silence"
 
 
-async def test_a_failure_is_told_before_the_library_s_threads_end(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failure_is_reported_before_the_librarys_threads_end(monkeypatch: pytest.MonkeyPatch) -> None:
     end, output = threading.Event(), io.StringIO()
 
     class Stuck:

@@ -25,7 +25,7 @@ PARTS = {
 @pytest.mark.release(but=["compare"])
 @pytest.mark.not_with_secure("benchmarks choose their own security")
 @pytest.mark.parametrize("name", BENCHMARKS)
-def test_it_prints_figures(name, request):
+def test_each_benchmark_prints_figures(name, request):
     if name in ("check", "delivery"):
         request.getfixturevalue("released_tree")
     command = [sys.executable, "-m", "benchmarks", name, "--quick", *PARTS.get(name, ())]

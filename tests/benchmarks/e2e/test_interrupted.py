@@ -84,7 +84,7 @@ def comparison(scratch: Path) -> Iterator[subprocess.Popen[str]]:
 
 @pytest.mark.release
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_interrupted_comparison_keeps_what_it_has(tmp_path: Path, number: signal.Signals) -> None:
+def test_an_interrupted_comparison_keeps_its_results_so_far(tmp_path: Path, number: signal.Signals) -> None:
     with comparison(tmp_path) as process:
         process.send_signal(number)
         _, told = process.communicate(timeout=_SECONDS)
@@ -105,7 +105,7 @@ def test_a_killed_comparison_takes_everything_along(tmp_path: Path) -> None:
     assert gone(tmp_path), left(tmp_path)
 
 
-def test_processes_of_systems_end_with_who_started_them(tmp_path: Path) -> None:
+def test_started_processes_end_with_their_parent(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", STARTS, str(tmp_path)],
         cwd=ROOT,

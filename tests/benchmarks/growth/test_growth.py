@@ -39,7 +39,7 @@ def test_restarts_are_compared_by_their_medians(ours: list[float], told: str) ->
     assert told in difference("x", ours, [1.0, 1.0, 8.0]).here
 
 
-def test_of_cuts_the_median_and_the_worst_are_told() -> None:
+def test_the_median_and_the_worst_duration_are_reported() -> None:
     assert "median 0.60 s, worst 1.51 s" in durations("x", [0.5, 1.51, 0.6], [0.1, 0.1, 0.1]).here
 
 
@@ -97,7 +97,7 @@ def test_room_is_for_all_copies() -> None:
     assert "10.0 GB are missing" in scale.lacking_room(scale.FULL, int(scale.FULL.disk - 10e9))
 
 
-def test_the_size_of_the_log_can_be_said() -> None:
+def test_the_size_of_the_log_is_configurable() -> None:
     assert (scale.of(False, None), scale.of(True, None)) == (scale.FULL, scale.QUICK)
     assert scale.of(False, 2.5).large == 2.5e9
 
@@ -111,7 +111,7 @@ def test_the_size_of_the_log_can_be_said() -> None:
         ["--directory", "/no/such/folder"],
     ],
 )
-def test_what_makes_no_sense_is_refused(arguments: list[str]) -> None:
+def test_invalid_arguments_are_refused(arguments: list[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         command.parse(arguments)
     assert ended.value.code == 2
@@ -124,7 +124,7 @@ def test_sections_keep_their_order() -> None:
     assert (keys.only, keys.scale.seconds) == (["keys"], 0.7)
 
 
-def test_too_little_room_is_told_before_anything_starts(
+def test_too_little_disk_space_is_reported_before_anything_starts(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert command.main(["--gigabytes", "1e9", "--directory", str(tmp_path)]) == 2

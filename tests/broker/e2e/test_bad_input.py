@@ -155,7 +155,7 @@ async def test_bad_replay(more: dict[str, Any], code: str, reason: str, tmp_path
         await client.check()
 
 
-async def test_ack_of_what_was_not_delivered(tmp_path: Path) -> None:
+async def test_an_ack_of_an_undelivered_record_is_refused(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         await client.publish(b"first")
         call = client.bus.Subscribe()

@@ -34,7 +34,7 @@ NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 
 
 @pytest.mark.quick
-async def test_restart_keeps_what_was_acknowledged(tmp_path: Path) -> None:
+async def test_a_restart_keeps_acknowledged_records(tmp_path: Path) -> None:
     acked: list[bytes] = []
     for _ in range(3):
         async with single(tmp_path) as (_, client):
@@ -147,7 +147,7 @@ async def test_reflection_describes_all_that_it_lists_and_methods(tmp_path: Path
         call.cancel()
 
 
-async def test_stop_answers_what_is_in_flight(tmp_path: Path) -> None:
+async def test_a_stop_answers_the_calls_in_flight(tmp_path: Path) -> None:
     async with single(tmp_path) as (broker, client):
         calls = [asyncio.ensure_future(client.bus.Publish(publish_request([b"%d" % i]))) for i in range(50)]
         follow = client.bus.Replay(bus_pb2.ReplayRequest(topic="t", follow=True), timeout=30)

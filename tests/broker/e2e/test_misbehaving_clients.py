@@ -133,7 +133,7 @@ async def as_stream(items: Iterator[bytes]) -> AsyncIterator[bytes]:
 
 
 @pytest.mark.parametrize("telemetry", [False, True])
-async def test_a_refused_request_is_let_go_of_at_once(telemetry: bool, tmp_path: Path) -> None:
+async def test_a_refused_request_is_freed_at_once(telemetry: bool, tmp_path: Path) -> None:
     """A flood of bad requests must not wait in memory for the cycle collector."""
     async with single(tmp_path, telemetry={"enabled": telemetry}) as (broker, client):
         await client.publish(b"first", producer_id=1)

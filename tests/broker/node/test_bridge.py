@@ -183,7 +183,7 @@ async def test_a_report_that_nobody_waits_for_wakes_nobody() -> None:
     bridge.close()
 
 
-async def test_touched_partitions_are_told_to_whoever_wants_all_of_them() -> None:
+async def test_touched_partitions_are_passed_to_the_registered_reader() -> None:
     bridge = EngineBridge(asyncio.get_running_loop(), SystemClock(), START)
     bridge.attach(FakeEngine(bridge))
     touched: list[set[tuple[int, int]]] = []
@@ -207,7 +207,7 @@ async def test_touched_partitions_are_told_to_whoever_wants_all_of_them() -> Non
     assert touched == [{(7, 1)}]
 
 
-async def test_what_becomes_visible_while_a_call_begins_to_wait_ends_the_wait() -> None:
+async def test_an_index_that_becomes_visible_as_a_wait_begins_ends_the_wait() -> None:
     """The engine looked for somebody waiting just before there was one."""
     bridge = EngineBridge(asyncio.get_running_loop(), SystemClock(), START)
     bridge.attach(FakeEngine(bridge))
@@ -237,7 +237,7 @@ async def test_listeners_never_hear_of_an_older_standing_than_progress_shows() -
     assert heard == [2]
 
 
-async def test_a_listener_that_fails_is_reported_and_the_others_are_told() -> None:
+async def test_a_failing_listener_is_reported_and_the_others_are_still_called() -> None:
     loop = asyncio.get_running_loop()
     errors, heard = [], []
     loop.set_exception_handler(lambda _, context: errors.append(type(context["exception"])))
@@ -283,7 +283,7 @@ async def test_listeners_hear_every_report() -> None:
     assert [progress.applied_index for progress in heard] == [2]
 
 
-async def test_groups_that_others_changed_are_told_to_whoever_follows_them() -> None:
+async def test_changed_groups_are_passed_to_the_registered_callback() -> None:
     loop = asyncio.get_running_loop()
     bridge = EngineBridge(loop, SystemClock(), START)
     bridge.attach(FakeEngine(bridge))

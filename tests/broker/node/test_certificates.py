@@ -127,9 +127,7 @@ def test_new_files_are_taken_up(tmp_path: Path) -> None:
     assert found.current().cert == new.cert
 
 
-def test_new_files_that_cannot_be_used_are_said_once(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_unusable_new_files_are_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, certificates.logger.name)
     found = Certificates(make(tls=write(tmp_path / "n1")).tls, "n1")
     N2.replace(tmp_path / "n1")

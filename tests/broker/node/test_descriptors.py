@@ -33,7 +33,7 @@ def test_clients_leave_room_for_the_broker() -> None:
     assert 3 * descriptors.most_connections(3) <= 500 - descriptors.RESERVE
 
 
-def test_a_full_table_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_full_descriptor_table_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     own = descriptors.in_use()
     resource.setrlimit(resource.RLIMIT_NOFILE, (own + 2 * descriptors.RESERVE + 50, hard))

@@ -70,7 +70,7 @@ async def test_a_change_of_topics_is_seen_at_once() -> None:
     assert changed.partitions == 3
 
 
-async def test_what_is_read_before_a_change_is_visible_is_not_kept() -> None:
+async def test_a_topic_that_is_read_before_a_change_is_visible_is_not_cached() -> None:
     engine = make_engine()
     await _create(engine, "t", 2)
     cache, store = _cache(engine)

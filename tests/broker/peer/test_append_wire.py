@@ -86,7 +86,7 @@ def test_any_chunking(
         assert (frame, list(apart)) in ((bare, commands), (whole, []))
 
 
-def test_what_is_no_append_is_left_to_protobuf() -> None:
+def test_other_frames_than_appends_are_left_to_protobuf() -> None:
     for frame in (
         peer_pb2.PeerFrame(),
         peer_pb2.PeerFrame(append=peer_pb2.AppendEntries(round=3)),

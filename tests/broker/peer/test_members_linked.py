@@ -47,7 +47,7 @@ def node(closing: ExitStack, name: str, port: int, host: Host) -> Node:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("knows", ["a", "b"])
-def test_one_that_knows_the_other_is_enough(closing: ExitStack, knows: str) -> None:
+def test_a_link_needs_only_one_broker_to_know_the_others_address(closing: ExitStack, knows: str) -> None:
     ports = dict(zip("ab", free_ports(2), strict=True))
     nodes = {name: node(closing, name, port, Host()) for name, port in ports.items()}
     other = "b" if knows == "a" else "a"
@@ -81,7 +81,7 @@ def test_two_that_dial_each_other_agree_on_a_link(closing: ExitStack, first: str
         assert [type(event) for event in each.seen] == [PeerConnected, PeerMessage]
 
 
-def test_a_broker_that_is_refused_is_told_why(closing: ExitStack, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_refused_broker_learns_the_reason(closing: ExitStack, caplog: pytest.LogCaptureFixture) -> None:
     ports = dict(zip("ab", free_ports(2), strict=True))
     a = node(closing, "a", ports["a"], Host())
     b = node(closing, "b", ports["b"], Host("a"))

@@ -149,9 +149,7 @@ def test_a_bad_certificate_is_refused_and_both_sides_say_so_once(
 
 
 @pytest.mark.slow
-def test_who_does_not_finish_a_handshake_is_sent_away(
-    start: Callable[..., Node], issue: Issue, tmp_path: Path
-) -> None:
+def test_an_unfinished_handshake_is_closed(start: Callable[..., Node], issue: Issue, tmp_path: Path) -> None:
     b = start("b", issue("b"))
     with ExitStack() as closing:
 
@@ -175,7 +173,7 @@ def test_who_does_not_finish_a_handshake_is_sent_away(
         pump([a, b], lambda: bool(a.seen and b.seen), seconds=20)
 
 
-def test_plain_text_is_refused_where_tls_only_is_on_and_the_plain_broker_is_told(
+def test_tls_only_refuses_a_plain_broker_with_the_reason(
     start: Callable[..., Node], authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     a, b = start("a", None), start("b", only(tmp_path, "b", authority))
@@ -195,7 +193,7 @@ def test_a_broker_that_refuses_plain_text_says_whom_it_cannot_call(
     assert a.seen == b.seen == []
 
 
-def test_nobody_is_told_that_it_was_removed_by_a_stranger(
+def test_a_removal_notice_from_an_unauthenticated_peer_is_ignored(
     start: Callable[..., Node], authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The engine would end the broker."""

@@ -55,7 +55,7 @@ def test_a_lost_variable_makes_no_second_cluster() -> None:
         check_start(settings(), used(THREE))
 
 
-def test_nor_does_it_with_data_of_the_first_release() -> None:
+def test_first_release_data_of_a_cluster_does_not_start_without_members() -> None:
     store = MemoryStore()
     journal.set_term_and_vote(store.writer(), 4, "n2")
     store.commit()
@@ -87,7 +87,7 @@ def test_members_are_not_changed_by_settings() -> None:
             check_start(settings(four), store)
 
 
-def test_settings_may_name_those_who_founded_it_or_those_who_are_there() -> None:
+def test_members_may_name_the_founders_or_the_current_brokers() -> None:
     store = with_members(used(THREE), "n1", "n4", "n5")
     check_start(settings(THREE), store)
     check_start(settings("n1=a:1/2,n4=d:1/2,n5=e:1/2"), store)

@@ -595,7 +595,7 @@ def test_grants_and_tokens_that_may_be_so(events: list[Event]) -> None:
     assert check(History(events)) == []
 
 
-def test_what_is_lost_and_doubled_is_counted() -> None:
+def test_lost_and_duplicated_records_are_counted() -> None:
     events = [*log("ab")[:2], ok("c", 9), other("x", UNKNOWN), other("y", FAIL, 1), *rest("abaa")]
     counted = tally(History(events))
     assert (counted.acked, counted.lost, counted.duplicated, counted.unknown, counted.failed) == (

@@ -34,7 +34,7 @@ def test_violations_are_printed_one_a_line(tmp_path: Path, capsys: pytest.Captur
 @pytest.mark.parametrize(
     "content", [b"{", b'{"type":"Nothing"}\n', b'{"type":"Publish"}\n', b"\xff\xfe\n", b"\n"]
 )
-def test_what_is_no_history_is_said(
+def test_a_malformed_history_is_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: bytes
 ) -> None:
     path = tmp_path / "history.jsonl"

@@ -274,7 +274,7 @@ HISTORIES: dict[str, list[Event]] = {
 
 
 @pytest.mark.parametrize("name", HISTORIES)
-def test_what_is_allowed_passes(name: str) -> None:
+def test_allowed_histories_pass(name: str) -> None:
     assert check(History(HISTORIES[name])) == []
 
 

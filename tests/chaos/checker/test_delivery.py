@@ -113,7 +113,7 @@ def test_files_from_before_these_events_are_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "line", ['{"type":"Told","outcome":"perhaps"}', '{"type":"GroupDefined","group":"g"}']
 )
-def test_what_is_no_event_is_said(tmp_path: Path, line: str) -> None:
+def test_a_malformed_event_names_its_line(tmp_path: Path, line: str) -> None:
     path = tmp_path / "history.jsonl"
     path.write_text(line + "\n")
     with pytest.raises(ValueError, match="line 1"):
@@ -143,7 +143,7 @@ def long_history(records: int, ordering: str) -> History:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["key", "partition", "none"])
-def test_it_is_fast_enough_for_long_histories(ordering: str) -> None:
+def test_the_checker_is_fast_enough_for_long_histories(ordering: str) -> None:
     """Far from the true figures (about 2 s each), so that a busy machine does not fail it."""
     history = long_history(50_000, ordering)
     began = time.process_time()

@@ -363,16 +363,16 @@ ALLOWED: dict[str, list[Event]] = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_it_is_found(name: str) -> None:
+def test_each_violation_is_found(name: str) -> None:
     assert_broken(BROKEN[name])
 
 
 @pytest.mark.parametrize("name", ALLOWED)
-def test_what_only_looks_like_it_is_allowed(name: str) -> None:
+def test_similar_valid_histories_pass(name: str) -> None:
     assert found(ALLOWED[name]) == []
 
 
-def test_what_a_transaction_published_twice_is_no_history() -> None:
+def test_a_history_with_one_value_in_two_transactions_is_invalid() -> None:
     with pytest.raises(HistoryError, match="'A'"):
         check(History([transacted("x", [], 3, "A"), transacted("y", [], 4, "A")]))
 

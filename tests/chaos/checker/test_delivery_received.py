@@ -79,10 +79,10 @@ ALLOWED: dict[str, list[Event]] = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_it_is_found(name: str) -> None:
+def test_each_violation_is_found(name: str) -> None:
     assert_broken(BROKEN[name])
 
 
 @pytest.mark.parametrize("name", ALLOWED)
-def test_what_only_looks_like_it_is_allowed(name: str) -> None:
+def test_similar_valid_histories_pass(name: str) -> None:
     assert found(ALLOWED[name]) == []

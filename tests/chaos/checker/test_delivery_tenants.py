@@ -82,7 +82,7 @@ def test_clean(events: list[Event]) -> None:
     assert "tenant-limit" not in {violation.promise for violation in found(events)}
 
 
-def test_a_partition_full_of_records_at_their_limit_is_not_said_to_stand_still() -> None:
+def test_a_partition_held_back_by_tenant_limits_needs_no_pause_notice() -> None:
     full = [*log("ab", "xy"), A, handed(0, 2), told(0, 90)]
     silent_pause = {"pause-silent"}
     assert {each.promise for each in found([group("none", max_unacked=1), *full])} == silent_pause

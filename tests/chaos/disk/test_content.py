@@ -25,7 +25,7 @@ def file(tmp_path: Path) -> Iterator[Content]:
     content.close()
 
 
-def test_what_was_not_flushed_is_gone(file: Content) -> None:
+def test_a_power_cut_drops_unflushed_writes(file: Content) -> None:
     file.write(0, b"a" * PAGE)
     file.end_flush(file.begin_flush())
     file.write(0, b"b" * 10)

@@ -41,7 +41,7 @@ def test_steps_survive_in_their_order() -> None:
         assert list(root.names) == [str(n) for n in range(len(root.names))]
 
 
-def test_what_a_power_cut_could_bring_back_is_kept() -> None:
+def test_a_deleted_file_is_kept_until_its_directory_is_synced() -> None:
     root, file = _directory(), Node(2, stat.S_IFREG)
     root.change({"a": file})
     root.synced(1)

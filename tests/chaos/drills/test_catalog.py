@@ -27,7 +27,7 @@ def test_every_promised_drill_exists() -> None:
     assert set(PROMISED) <= set(DRILLS)
 
 
-def test_each_says_what_it_is() -> None:
+def test_each_drill_has_a_name_and_a_summary() -> None:
     for name, kind in DRILLS.items():
         assert re.fullmatch(r"[a-z]+(-[a-z]+)*", name)
         assert kind.name == name
@@ -50,7 +50,7 @@ def test_an_unknown_drill_is_refused(capsys: pytest.CaptureFixture[str]) -> None
     assert "leader-kill" in capsys.readouterr().err
 
 
-def test_what_a_target_cannot_do_is_said_aloud(tmp_path: Path) -> None:
+def test_a_capability_that_the_target_lacks_is_reported(tmp_path: Path) -> None:
     class Impossible(Drill):
         name = ""  # not for the catalogue
         needs = frozenset({"kill", "time-travel"})

@@ -94,7 +94,7 @@ def test_plans_and_reports_survive_json() -> None:
         ([0, 1, 1], False, set()),
     ],
 )
-async def test_what_is_missing_or_there_twice_is_found(
+async def test_missing_and_duplicated_records_are_found(
     tmp_path: Any, numbers: list[int], once: bool, broken: set[str]
 ) -> None:
     scene = scene_of(tmp_path, *[value_of("a.crowd", 0, number, 50) for number in numbers])

@@ -60,7 +60,7 @@ async def test_a_program_is_frozen_and_killed(tmp_path: Path) -> None:
         await running.end()
 
 
-async def test_one_that_is_asked_to_end_says_how_it_ended(tmp_path: Path) -> None:
+async def test_stopping_a_program_returns_its_exit_status(tmp_path: Path) -> None:
     running = programs(tmp_path)
     try:
         await running.start("a", _SLEEP)
@@ -70,7 +70,7 @@ async def test_one_that_is_asked_to_end_says_how_it_ended(tmp_path: Path) -> Non
         await running.end()
 
 
-async def test_one_that_dies_by_itself_is_started_again_and_told_of(tmp_path: Path) -> None:
+async def test_a_program_that_dies_is_restarted_and_reported(tmp_path: Path) -> None:
     running = programs(tmp_path)
     try:
         await running.start("a", _SLEEP)

@@ -205,7 +205,7 @@ async def test_a_broken_requirement_is_a_violation(tmp_path: Path) -> None:
     assert [violation.promise for violation in scene.violations] == ["bounded-memory"]
 
 
-async def test_a_group_is_behind_until_what_was_acknowledged_is_confirmed() -> None:
+async def test_a_group_is_behind_until_it_commits_all_acknowledged_records() -> None:
     load, bus = a_load(), Bus()
     publisher, member = a_publisher(load, bus), a_member(load)
     member.group = "readers"
@@ -241,7 +241,7 @@ async def test_a_log_that_lost_its_beginning_is_no_retention(monkeypatch: pytest
     assert tally(load.history).lost == 1
 
 
-async def test_what_cannot_be_read_back_is_a_violation(tmp_path: Path) -> None:
+async def test_an_unreadable_partition_is_a_violation(tmp_path: Path) -> None:
     load = a_load()
     scene = a_scene(load, tmp_path)
     scene.target.nodes = ("n1", "n2")

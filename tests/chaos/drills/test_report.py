@@ -37,23 +37,23 @@ def page(found: Outcome, **more: str) -> str:
 
 
 @pytest.mark.parametrize("found", [outcome(), outcome(broken=True), outcome(acks=0)])
-def test_it_is_well_formed(found: Outcome) -> None:
+def test_the_report_is_well_formed(found: Outcome) -> None:
     text = page(found)
     assert text.startswith("<!DOCTYPE html>\n")
     ElementTree.fromstring(text.removeprefix("<!DOCTYPE html>\n"))
 
 
-def test_it_is_self_contained() -> None:
+def test_the_report_is_self_contained() -> None:
     text = page(outcome(broken=True))
     for foreign in ("http:", "https:", "<script", "<link", "<img", "@import", "url(", "src="):
         assert foreign not in text
 
 
-def test_it_is_readable_on_dark_and_light() -> None:
+def test_the_report_supports_a_dark_colour_scheme() -> None:
     assert "prefers-color-scheme: dark" in page(outcome())
 
 
-def test_it_holds_the_facts() -> None:
+def test_the_report_shows_the_drills_figures_and_events() -> None:
     text = page(outcome())
     assert "drill leader-kill: acked=40 lost=0 duplicated=0 unknown=3 recovery_ms=123" in text
     assert "passed" in text
@@ -65,7 +65,7 @@ def test_it_holds_the_facts() -> None:
     assert "20.0 / 20.0 / 20.0" in text
 
 
-def test_it_shows_violations_and_how_to_judge_again() -> None:
+def test_the_report_shows_violations_and_the_command_to_recheck() -> None:
     text = page(outcome(broken=True), history_file="drill-reports/x.jsonl")
     assert "FAILED" in text
     assert "<b>lost-record</b> v7 &lt;gone&gt;" in text

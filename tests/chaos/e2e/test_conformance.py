@@ -48,7 +48,7 @@ def test_a_correct_client_passes_with_tls_behind_a_balancer():
     ],
     ids=lambda value: value if isinstance(value, str) else "caught",
 )
-def test_a_wrong_client_is_told_its_mistake(mistake, lines):
+def test_the_drill_names_the_mistake_of_a_wrong_client(mistake, lines):
     failed, _ = drill([*CLIENT, mistake])
     assert len(failed) == len(lines)
     for line, pattern in zip(failed, lines, strict=True):

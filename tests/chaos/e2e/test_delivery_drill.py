@@ -20,7 +20,7 @@ _LINE = (
 
 
 @pytest.mark.slow
-def test_members_of_every_kind_keep_what_is_promised(
+def test_members_of_every_kind_keep_the_guarantees(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DRILL_SECONDS", "10")

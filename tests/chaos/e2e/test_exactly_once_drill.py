@@ -28,7 +28,7 @@ _LINE = (
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["exactly-once", "exactly-once-postgres"])
-def test_every_effect_is_there_once(
+def test_every_effect_happens_exactly_once(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if name.endswith("postgres") and postgres.find() is None:

@@ -118,7 +118,7 @@ def test_an_interrupted_drill_cleans_up(tmp_path: Path) -> None:
     assert not list(tmp_path.glob("holdfast-drill-*"))
 
 
-def test_work_in_the_background_of_a_script_ends_when_told_to() -> None:
+def test_a_background_process_unwinds_on_sigterm() -> None:
     command = [sys.executable, "-c", UNWINDS]
     with subprocess.Popen(
         ["/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh", *command], stdout=subprocess.PIPE
@@ -138,7 +138,7 @@ def test_a_killed_drill_takes_brokers_and_disks_along(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(bool(netns.lacking()), reason=netns.lacking())
-def test_its_namespaces_are_removed(tmp_path: Path) -> None:
+def test_an_interrupted_drill_removes_its_namespaces(tmp_path: Path) -> None:
     names = Path("/run/netns")
     with drill("partition-majority", tmp_path, "--net", "netns") as process:
         ours = f"hf{process.pid}-*"
@@ -150,7 +150,7 @@ def test_its_namespaces_are_removed(tmp_path: Path) -> None:
     assert not list(names.glob(ours))
 
 
-def test_what_is_kept_ends_with_its_keeper() -> None:
+def test_a_kept_process_ends_with_its_keeper() -> None:
     with subprocess.Popen([sys.executable, "-c", STARTS], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "kept\n"
@@ -159,7 +159,7 @@ def test_what_is_kept_ends_with_its_keeper() -> None:
         process.communicate(timeout=_SECONDS)
 
 
-def test_only_what_is_kept_ends() -> None:
+def test_a_keeper_ends_only_the_processes_that_it_keeps() -> None:
     keeper = Keeper()
     children = [subprocess.Popen(["sleep", "600"]) for _ in range(2)]
     keeper.keep([child.pid for child in children])

@@ -28,7 +28,7 @@ def test_groups_and_publishers_move_under_load(tmp_path):
     assert main(["repartition", "--report-dir", str(tmp_path)]) == 0
 
 
-async def test_a_count_that_stands_still_is_a_stall(monkeypatch):
+async def test_a_count_that_stops_falling_is_a_stall(monkeypatch):
     async def left():
         return 7
 

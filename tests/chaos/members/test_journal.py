@@ -74,13 +74,13 @@ def test_the_sessions_of_a_killed_process_end_with_it() -> None:
     ]
 
 
-def test_what_was_over_before_is_not_over_again() -> None:
+def test_an_ended_session_is_not_interrupted_again() -> None:
     events = [joined("w.7.1", 1.0), SessionOver("w", "mail", "w.7.1", 3.0)]
     assert list(interruptions(events, Gone("w", 7, "kill", 5.0))) == []
     assert list(interruptions([joined("w.7.1", 1.0)], Gone("w", 7, "leave", 5.0))) == [], "it says so itself"
 
 
-def test_a_frozen_process_may_not_have_been_heard_shortly_before() -> None:
+def test_the_silence_of_a_frozen_process_starts_shortly_before_the_freeze() -> None:
     events = [joined("w.7.1", 1.0), joined("w.7.2", 14.0)]
     found = list(interruptions(events, Gone("w", 7, "freeze", 5.0, 12.0)))
     assert found == [Silent("w", "mail", "w.7.1", 4.0, 13.0)]

@@ -72,7 +72,7 @@ def one(spot: Spot) -> dict[Spot, str]:
 # -- at most once ------------------------------------------------------------------------------
 
 
-def test_what_is_lost_at_most_once_is_bounded_by_what_processes_may_have_held() -> None:
+def test_at_most_once_losses_are_bounded_by_the_records_that_processes_held() -> None:
     log = {(rules.FEED, 1, offset): f"feed0:{offset}:x" for offset in range(11)}
     book = Book(gone=[Gone("w", 1, "kill", 1.0)])
     lost, wrong = judge.lost_at_most_once(book.evidence(log), rules.SCREEN, 3)
@@ -82,7 +82,7 @@ def test_what_is_lost_at_most_once_is_bounded_by_what_processes_may_have_held() 
     assert judge.lost_at_most_once(book.evidence(log), rules.SCREEN, 3) == (10, [])
 
 
-def test_a_change_of_leader_may_cost_every_member_what_was_on_its_way() -> None:
+def test_a_leader_change_may_lose_every_members_records_in_flight() -> None:
     log = {(rules.FEED, 1, offset): f"feed0:{offset}:x" for offset in range(30)}
     assert judge.lost_at_most_once(Book().evidence(log), rules.SCREEN, 3)[1]
     book = Book([Leader("n1", 1, 0.0), Leader("n2", 2, 1.0)])
@@ -116,7 +116,7 @@ def test_an_ack_that_was_refused_ends_nothing() -> None:
     assert judge.unhandled(book.evidence(one(FINE)), rules.MAIL, [])
 
 
-def test_what_is_parked_comes_back() -> None:
+def test_a_parked_record_must_be_redelivered() -> None:
     book = Book().handed(rules.INDEX, FINE, 1.0).told(rules.INDEX, FINE, "park", 1.1)
     count, wrong = judge.parked(book.evidence(), rules.INDEX)
     assert count == 1
@@ -150,7 +150,7 @@ def test_a_slow_handler_keeps_its_record() -> None:
         lambda book: book.events.append(SessionOver("w", "index", "w.1.1", 22.0)),
     ],
 )
-def test_who_was_not_heard_and_who_lost_leader_or_stream_may_lose_it(excuse: Callable[[Book], None]) -> None:
+def test_a_silent_or_disconnected_member_may_lose_its_record(excuse: Callable[[Book], None]) -> None:
     book = slow_book(refused="LEASE_EXPIRED").handed(rules.INDEX, FINE, 25.5, client="v")
     excuse(book)
     assert judge.slow(book.evidence(), rules.INDEX) == (0, [])
@@ -174,7 +174,7 @@ def test_a_short_silence_and_one_in_another_group_excuse_nothing() -> None:
     assert judge.refused(book.evidence(), rules.INDEX)[1]
 
 
-def test_nobody_is_refused_for_no_reason() -> None:
+def test_a_refusal_without_a_cause_is_a_violation() -> None:
     book = Book().handed(rules.MAIL, FINE, 20.0).told(rules.MAIL, FINE, "ack", 20.1, refused="FENCED")
     count, wrong = judge.refused(book.evidence(), rules.MAIL)
     assert count == 1
@@ -183,7 +183,7 @@ def test_nobody_is_refused_for_no_reason() -> None:
     assert judge.refused(book.evidence(), rules.MAIL)[1], "another's freeze is no reason"
 
 
-def test_what_a_frozen_member_says_too_late_is_refused() -> None:
+def test_a_late_ack_of_a_frozen_member_must_be_refused() -> None:
     book = Book(gone=[Gone("w", 1, "freeze", 1.1, 8.0)])
     book.handed(rules.INDEX, FINE, 1.0).handed(rules.INDEX, FINE, 6.5, client="v", attempt=2)
     book.told(rules.INDEX, FINE, "ack", 8.1).told(rules.INDEX, FINE, "ack", 9.0, client="v")
@@ -193,13 +193,13 @@ def test_what_a_frozen_member_says_too_late_is_refused() -> None:
     assert judge.late(book.evidence(), rules.INDEX) == []
 
 
-def test_a_second_ack_of_what_is_settled_does_no_harm() -> None:
+def test_a_second_ack_of_a_settled_record_is_allowed() -> None:
     book = Book().handed(rules.INDEX, FINE, 1.0).handed(rules.INDEX, FINE, 6.5, client="v", attempt=2)
     book.told(rules.INDEX, FINE, "ack", 6.6, client="v").told(rules.INDEX, FINE, "ack", 8.1)
     assert judge.late(book.evidence(), rules.INDEX) == []
 
 
-def test_one_that_died_with_it_holds_it_no_more() -> None:
+def test_a_dead_member_no_longer_holds_its_record() -> None:
     book = Book().handed(rules.INDEX, FINE, 1.0).handed(rules.INDEX, FINE, 6.5, client="v", attempt=2)
     book.events.append(SessionOver("v", rules.INDEX.name, "v.1.1", 7.0, known=False))
     assert judge.late(book.told(rules.INDEX, FINE, "ack", 8.1).evidence(), rules.INDEX) == []
@@ -211,7 +211,7 @@ def kept_book() -> Book:
     return book.told(rules.INDEX, KEPT, "ack", 29.1)
 
 
-def test_what_a_member_asked_to_keep_stays_its_own_though_it_freezes() -> None:
+def test_an_extended_lease_must_survive_a_freeze() -> None:
     assert judge.extended(kept_book().evidence(), rules.INDEX) == (1, [])
     taken = kept_book().handed(rules.INDEX, KEPT, 27.5, client="v")
     count, wrong = judge.extended(taken.evidence(), rules.INDEX)
@@ -223,7 +223,7 @@ def test_what_a_member_asked_to_keep_stays_its_own_though_it_freezes() -> None:
     assert judge.extended(taken.evidence(), rules.INDEX) == (0, []), "leases are the leader's"
 
 
-def test_what_nobody_asked_to_keep_may_go() -> None:
+def test_a_lease_without_an_extension_may_end_in_a_freeze() -> None:
     book = Book(gone=[Gone("w", 1, "freeze", 22.0, 29.0)]).handed(rules.INDEX, FINE, 20.0)
     book.handed(rules.INDEX, FINE, 27.5, client="v")
     assert judge.extended(book.evidence(), rules.INDEX) == (0, [])
@@ -250,7 +250,7 @@ def looks(*members: set[str]) -> list[Look]:
     return [Look("books", 20.0 + at, 20.1 + at, at, frozenset(there)) for at, there in enumerate(members)]
 
 
-def test_nobody_who_lives_loses_a_place() -> None:
+def test_a_live_member_must_not_be_expelled() -> None:
     book = Book()
     book.events.append(Joined("w", "books", "w.1.1", "m1", 1.0, 1.1))
     wrong = judge.expelled(book.evidence(), looks({"m1"}, set()))
@@ -321,7 +321,7 @@ def mended_book() -> Book:
     return Book().handed(rules.MAIL, COPY, 30.0).told(rules.MAIL, COPY, "ack", 30.1)
 
 
-def test_what_is_redriven_is_handled_once() -> None:
+def test_a_redriven_record_is_handled_once() -> None:
     assert judge.mended(mended_book().evidence(), [copy_of(POISON)]) == []
 
 

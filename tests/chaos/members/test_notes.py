@@ -49,7 +49,7 @@ async def test_an_ack_refused_after_its_partition_has_gone_is_not_taken_for_conf
     ]
 
 
-async def test_one_answer_may_confirm_what_was_said_before() -> None:
+async def test_one_answer_may_confirm_earlier_acks() -> None:
     member, notes, told = await working(0)
     member.hand(0, 0, 1)
     said = []

@@ -256,7 +256,7 @@ def test_the_line_counts_them(kind: str) -> None:
     assert verdict(History(run.events), run.found, NODES, len(WORKERS))[0][kind]
 
 
-def test_a_killed_member_excuses_what_it_had() -> None:
+def test_a_killed_members_records_may_go_to_another_member() -> None:
     """Its lease is over with it; without the end of its session the other's would be an overlap."""
     run = Run()
     run.events.remove(run.one(Told, rules.INDEX, 0))

@@ -63,7 +63,7 @@ def test_brokers_are_upgraded_one_by_one_and_one_goes_back_meanwhile() -> None:
     assert f"at level {LATEST}" in run.timeline.render()
 
 
-def test_what_was_removed_is_added_again_with_an_empty_disk() -> None:
+def test_a_removed_broker_is_added_again_with_an_empty_disk() -> None:
     run = finished(2, 0, remove=("n3", "n1", 0.5), add=("n3", "n1", 0.5))
     assert members(run) == "n1 n2 n3"
 

@@ -54,7 +54,7 @@ def test_a_damaged_row_says_nothing(cluster: SimCluster) -> None:
     assert watched(cluster) == []
 
 
-def test_who_owns_what_is_noted_generation_by_generation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partition_owners_are_recorded_for_each_generation(monkeypatch: pytest.MonkeyPatch) -> None:
     stock = Work.__init__
 
     def in_order(self: Work, *args: object) -> None:

@@ -81,7 +81,7 @@ def test_plans_go_both_ways(came: Came) -> None:
 
 
 @pytest.mark.slow
-def test_what_went_apart_changes_nothing_else() -> None:
+def test_the_path_of_large_appends_does_not_change_the_trace() -> None:
     """A run is the same to the event whichever way its appends go."""
     plan = next(plan for plan in map(make_plan, range(1, 100)) if SETTINGS[plan.settings].apart_bytes < 1000)
     known = SETTINGS[plan.settings]

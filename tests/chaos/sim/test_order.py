@@ -36,7 +36,7 @@ def moment(seed: int, share: float = 1.0, end: float = TOLD) -> tuple[list[str],
     return ran, notes
 
 
-def test_what_is_of_one_lane_stays_in_order_and_passes_others() -> None:
+def test_events_keep_their_order_within_a_lane_but_not_across_lanes() -> None:
     orders = {tuple(moment(seed)[0]) for seed in SEEDS}
     for order in orders:
         assert sorted(order[:3]) == ["a1", "a2", "b1"], "the fault is passed by nothing"
@@ -78,7 +78,7 @@ def test_a_round_of_a_loop_leaves_what_follows_to_the_next() -> None:
     assert not loops.active
 
 
-def test_a_loop_that_stands_still_runs_no_round() -> None:
+def test_a_stopped_loop_runs_no_round() -> None:
     loops = Loops(World(1))
     loop = loops.loop("a")
     seen: list[str] = []
@@ -121,7 +121,7 @@ def test_reports_do_not_pass_each_other() -> None:
     assert bridge.seen == [1, 2, 3]
 
 
-def test_some_plans_have_an_order_and_what_was_drawn_before_it_does_not_change() -> None:
+def test_some_plans_have_an_order_and_earlier_draws_do_not_change() -> None:
     plans = [make_plan(seed, changes=False) for seed in range(400)]
     drawn = [plan for plan in plans if plan.order is not None]
     assert 50 < len(drawn) < 120
@@ -133,7 +133,7 @@ def test_some_plans_have_an_order_and_what_was_drawn_before_it_does_not_change()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("share", [0.5, 1.0])
-def test_a_run_in_a_drawn_order_is_the_same_again(share: float) -> None:
+def test_a_run_in_a_drawn_order_is_deterministic(share: float) -> None:
     plan = replace(make_plan(2, kinds=("crash", "isolate"), nodes=3, settings=1), order=Order(share))
     first = run(plan)
     assert first.violations == ()

@@ -61,7 +61,7 @@ def test_a_line_may_have_members_that_change() -> None:
     assert str(changing).splitlines()[1] == "  members change, and 1 more wait to be added"
 
 
-def test_what_a_seed_drew_before_there_were_changes_stays() -> None:
+def test_adding_membership_changes_keeps_the_other_faults_of_a_seed() -> None:
     for seed in range(300):
         plan = make_plan(seed)
         if plan.spares is None:
@@ -95,7 +95,7 @@ def test_what_a_seed_drew_before_there_were_changes_stays() -> None:
         ("]}", '],"order":[0.5]}', "order"),
     ],
 )
-def test_what_is_no_plan_is_refused(before: str, after: str, message: str) -> None:
+def test_a_malformed_plan_is_refused(before: str, after: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         from_line(to_line(GOOD).replace(before, after))
 
@@ -115,7 +115,7 @@ def plan_of(count: int) -> Plan:
 
 
 @pytest.mark.parametrize("needed", [set(), {0}, {49}, {3, 4}, {0, 49}, {5, 20, 33}])
-def test_only_what_is_needed_is_left(needed: set[int]) -> None:
+def test_shrinking_keeps_only_the_needed_faults(needed: set[int]) -> None:
     def fails(plan: Plan) -> bool:
         return needed <= {int(fault.at) for fault in plan.faults}
 

@@ -11,7 +11,7 @@ def settled(count: int) -> Ledger:
     return ledger
 
 
-def test_nothing_is_remembered_of_what_is_settled() -> None:
+def test_the_ledger_forgets_settled_records() -> None:
     ledger = settled(1000)
     assert (ledger.acked, ledger.delivered, ledger.remembered) == (1000, 1000, 0)
     assert (ledger.lost, ledger.duplicated, ledger.problems) == (0, 0, [])

@@ -52,7 +52,7 @@ def test_a_run_that_killed_no_leader_is_not() -> None:
     assert "PROBLEM no leader was killed" in notes
 
 
-def test_what_is_acknowledged_and_not_delivered_is_lost() -> None:
+def test_an_acknowledged_but_undelivered_record_counts_as_lost() -> None:
     run = soak(watch())
     run.load.ledger.note_ack(7, 0, 0)
     line, _, well = verdict(run)

@@ -31,7 +31,7 @@ def _lines(done: subprocess.CompletedProcess[str]) -> list[Any]:
 
 
 @pytest.mark.slow
-def test_a_topic_from_birth_to_death(holdfast: Holdfast) -> None:
+def test_a_topic_is_created_described_changed_and_deleted(holdfast: Holdfast) -> None:
     made = _json(holdfast("topic", "create", "life", "-p", "3", "--retention", "7d", "--json"))
     assert made["partitions"] == 3
     assert made["retention_ms"] == 7 * 86_400_000
@@ -57,7 +57,7 @@ def test_a_topic_from_birth_to_death(holdfast: Holdfast) -> None:
 
 
 @pytest.mark.slow
-def test_who_deletes_a_topic_is_told_who_misses_it(holdfast: Holdfast, endpoint: str) -> None:
+def test_deleting_a_topic_names_the_groups_that_use_it(holdfast: Holdfast, endpoint: str) -> None:
     with connect_sync(endpoint) as bus:
         for topic in ("wanted", "wanted.dead"):
             bus.create_topic(topic)
@@ -251,7 +251,7 @@ def test_values_that_are_no_text_survive(holdfast: Holdfast, tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_follow_prints_what_comes_and_stops_at_the_limit(holdfast: Holdfast, endpoint: str) -> None:
+def test_follow_prints_new_records_and_stops_at_the_limit(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "news")
     command = [sys.executable, "-m", "holdfast.cli", "replay", "news", "--follow", "--limit", "2", "--json"]
     with subprocess.Popen(command, env=environment(endpoint), stdout=subprocess.PIPE, text=True) as follower:
@@ -281,7 +281,9 @@ def test_a_reader_that_leaves_is_no_error(holdfast: Holdfast, endpoint: str) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["publish closed value", "publish closed", "replay closed"])
-def test_closed_streams_lead_nowhere(holdfast: Holdfast, endpoint: str, command: str) -> None:
+def test_commands_succeed_with_closed_standard_streams(
+    holdfast: Holdfast, endpoint: str, command: str
+) -> None:
     holdfast("topic", "create", "closed", "--if-not-exists")
     done = subprocess.run(
         ["bash", "-c", f"{sys.executable} -m holdfast.cli {command} <&- >&-"],

@@ -46,7 +46,7 @@ def stored(endpoint: str, topic: str) -> list[bytes]:
 
 
 @pytest.mark.slow
-def test_what_was_sent_arrives_when_a_program_ends_without_closing(program: Program, endpoint: str) -> None:
+def test_sent_records_arrive_when_a_program_exits_without_closing(program: Program, endpoint: str) -> None:
     done = program("""
 bus = holdfast.connect_sync(A)
 bus.create_topic("unclosed")
@@ -58,7 +58,7 @@ sys.exit(3)
     assert len(stored(endpoint, "unclosed")) == 2000
 
 
-def test_the_number_lost_is_told_when_the_event_loop_has_ended(program: Program) -> None:
+def test_the_number_of_lost_records_is_logged_when_the_event_loop_has_ended(program: Program) -> None:
     done = program("""
 async def main():
     bus = await holdfast.connect(A).start()
@@ -132,7 +132,7 @@ with bus:
     assert stored(endpoint, topic) == [*inherited, b"own 0", b"own 1", b"parent", b"parent"]
 
 
-def test_a_fork_that_cannot_have_a_client_is_told_what_to_do(program: Program) -> None:
+def test_a_fork_that_cannot_use_a_client_gets_a_clear_error(program: Program) -> None:
     done = program(
         FORK.format(topic="t", inherited=False)
         + """

@@ -137,7 +137,7 @@ def values(found):
     return sorted(int(record["value"]) for page in found for record in page["records"])
 
 
-async def test_pages_return_each_record_once_and_then_what_is_new(http, bus, topic):
+async def test_pages_return_each_record_once_and_then_new_records(http, bus, topic):
     await bus.publish_many(topic, [str(n) for n in range(21)], [f"k{n}" for n in range(21)])
     found = await pages(http, topic, limit=7)
     assert (len(found), values(found)) == (3, list(range(21)))

@@ -87,14 +87,14 @@ def acks(settle: bus_pb2.Settle) -> dict[tuple[int, int], list[int]]:
 
 
 @given(st.sets(st.integers(0, 200), min_size=1))
-def test_runs_are_the_offsets(offsets: set[int]) -> None:
+def test_offsets_round_trip_through_runs(offsets: set[int]) -> None:
     base, runs = runs_of(sorted(offsets))
     assert list(offsets_of(base, runs)) == sorted(offsets)
     assert all(length > 0 for length in runs[1::2])
     assert all(gap > 0 for gap in runs[2::2])
 
 
-def test_acks_go_by_lease() -> None:
+def test_acks_are_grouped_by_lease() -> None:
     handed = member()
     handed.hand(1, 5, [0, 1, 2])
     handed.hand(1, 6, [3])
@@ -114,7 +114,7 @@ def test_acks_go_by_lease() -> None:
     assert not handed.unconfirmed
 
 
-def test_what_is_settled_before_it_comes_is_open_until_it_is_taken() -> None:
+def test_an_at_most_once_record_stays_open_until_it_is_taken() -> None:
     handed = member()
     handed.settled_before = True
     slot = handed.hand(1, 0, [0, 1, 2])
@@ -144,7 +144,7 @@ def test_ack_through_takes_all_up_to_a_record() -> None:
     assert handed.open == 1
 
 
-def test_behind_a_failure_nothing_is_valid_until_it_is_answered() -> None:
+def test_deliveries_behind_a_nack_are_dropped_until_the_broker_answers_it() -> None:
     handed = member(in_order=True)
     handed.hand(1, 1, [0, 1, 2, 3])
     begin(handed, 1, 0, 1, 2)
@@ -171,7 +171,7 @@ def test_behind_a_failure_nothing_is_valid_until_it_is_answered() -> None:
     assert handed.hand(2, 4, [0]) is not None
 
 
-def test_what_is_handed_out_again_between_two_answers_is_valid_with_all_that_follows() -> None:
+def test_a_redelivery_between_two_settle_answers_and_later_deliveries_are_valid() -> None:
     """The broker hears of the failure, hands out again what that made void, then hears of the drop."""
     handed = member(in_order=True)
     handed.hand(1, 1, [0, 1])
@@ -188,7 +188,7 @@ def test_what_is_handed_out_again_between_two_answers_is_valid_with_all_that_fol
     assert [handed.take(slot, offset, lease) for offset, lease in ((2, 3), (3, 3), (4, 4))] == [True] * 3
 
 
-def test_what_follows_a_delivery_that_was_dropped_is_dropped_too() -> None:
+def test_a_delivery_behind_a_dropped_delivery_is_dropped_too() -> None:
     """It is given back in a Settle of its own; the answer to an earlier one says nothing of it."""
     handed = member(in_order=True)
     handed.hand(1, 1, [0])
@@ -203,7 +203,7 @@ def test_what_follows_a_delivery_that_was_dropped_is_dropped_too() -> None:
     assert handed.hand(1, 5, [3]) is not None
 
 
-def test_what_comes_before_a_failure_is_no_sign_that_the_broker_heard_of_it() -> None:
+def test_delivery_of_earlier_offsets_does_not_confirm_a_nack() -> None:
     """A member came back with a record that has failed; those before it were never here."""
     handed = claiming(in_order=True)
     handed.nack(0, 2, RETRY)
@@ -214,7 +214,7 @@ def test_what_comes_before_a_failure_is_no_sign_that_the_broker_heard_of_it() ->
     assert handed.open == 3
 
 
-def test_what_is_handed_out_again_while_it_is_open_counts_once() -> None:
+def test_a_redelivered_open_record_counts_once() -> None:
     handed = member(in_order=True)
     handed.hand(1, 1, [0, 1])
     handed.hand(1, 2, [0, 1, 2])
@@ -234,7 +234,7 @@ def test_a_failed_key_leaves_the_others_alone() -> None:
     assert handed.ack(0, 2)
 
 
-def test_a_delay_of_nothing_is_not_no_delay() -> None:
+def test_a_zero_delay_differs_from_an_unset_delay() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1])
     handed.nack(0, 0, Verdict(Outcome.RETRY, delay=0))
@@ -243,7 +243,7 @@ def test_a_delay_of_nothing_is_not_no_delay() -> None:
     assert [nack.HasField("delay_ms") for nack in settle.nacks] == [True, False]
 
 
-def test_what_was_said_and_what_runs_is_claimed_again() -> None:
+def test_running_and_unconfirmed_records_are_claimed_after_a_reconnect() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1, 2, 3, 4, 5])
     begin(handed, 1, 0, 1, 2, 3)
@@ -290,7 +290,7 @@ def answered(handed: Handed) -> bus_pb2.Settle:
     return settle
 
 
-def test_what_is_said_while_claims_are_under_way_is_not_forgotten() -> None:
+def test_settlements_during_a_pending_claim_are_sent_afterwards() -> None:
     handed = claiming()
     assert handed.ack(0, 0)
     assert not handed.ack(0, 0), "twice"
@@ -307,13 +307,13 @@ def test_what_is_said_while_claims_are_under_way_is_not_forgotten() -> None:
     assert handed.lost == []
 
 
-def test_all_up_to_a_record_while_claims_are_under_way() -> None:
+def test_ack_through_works_during_a_pending_claim() -> None:
     handed = claiming()
     assert handed.ack_through(at(0, 2)) == 3
     assert acks(answered(handed)) == {(8, 0): [0, 1, 2]}
 
 
-def test_behind_a_failure_nothing_is_valid_while_claims_are_under_way() -> None:
+def test_a_nack_during_a_pending_claim_drops_the_later_records() -> None:
     handed = claiming(in_order=True)
     assert handed.nack(0, 2, RETRY)
     assert handed.lost == [("t", 0, 3), ("t", 0, 4)]
@@ -344,7 +344,7 @@ def test_records_that_were_dropped_during_a_claim_do_not_stay_leased(nacked, gra
         assert handed.hand(8, 2, [min(sent)]) is not None
 
 
-def test_partitions_that_go_take_their_records_with_them() -> None:
+def test_a_revoked_partition_drops_its_records() -> None:
     handed = member()
     handed.hand(2, 1, [0, 1, 2])
     begin(handed, 2, 0, 1)
@@ -357,7 +357,7 @@ def test_partitions_that_go_take_their_records_with_them() -> None:
     assert handed.lease(at(1, 1)) is None
 
 
-def test_what_waits_of_a_partition_that_went_is_not_begun() -> None:
+def test_prefetched_records_of_a_revoked_partition_cannot_be_taken() -> None:
     handed = member(in_order=True)
     gone, stays = handed.aliases[2], handed.aliases[1]
     for number in (1, 2):
@@ -369,7 +369,7 @@ def test_what_waits_of_a_partition_that_went_is_not_begun() -> None:
     assert not handed.take(stays, 1, 1)
 
 
-def test_what_was_given_back_is_taken_from_its_later_delivery() -> None:
+def test_a_released_record_is_taken_only_from_its_redelivery() -> None:
     handed = member(in_order=True)
     slot = handed.hand(1, 1, [0, 1, 2])
     assert slot is not None
@@ -382,7 +382,7 @@ def test_what_was_given_back_is_taken_from_its_later_delivery() -> None:
     assert handed.take(slot, 0, 2)
 
 
-def test_in_order_nothing_is_begun_before_an_earlier_record_that_comes_again() -> None:
+def test_with_ordering_no_record_begins_before_an_earlier_redelivered_one() -> None:
     """The member was frozen for longer than its leases last, and has room for a part of them at first."""
     handed = member(in_order=True)
     slot = handed.hand(1, 1, [0, 1, 2, 3, 4])
@@ -397,7 +397,7 @@ def test_in_order_nothing_is_begun_before_an_earlier_record_that_comes_again() -
     assert [handed.take(slot, *each) for each in ((1, 2), (2, 2), (3, 3), (4, 3))] == [True] * 4
 
 
-def test_what_comes_again_is_lost_to_who_works_on_it() -> None:
+def test_a_redelivered_running_record_is_reported_as_lost() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1, 2])
     begin(handed, 1, 0, 2)
@@ -406,7 +406,7 @@ def test_what_comes_again_is_lost_to_who_works_on_it() -> None:
     assert handed.open == 4
 
 
-def test_what_was_handled_too_late_is_acked_when_it_comes_again() -> None:
+def test_a_record_whose_ack_was_too_late_is_acked_on_redelivery() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1, 2])
     begin(handed, 1, 0, 1, 2)
@@ -467,7 +467,7 @@ def test_no_record_overtakes_a_claim_from_before_a_new_fence(is_acked) -> None:
     assert handed.hand(1, 2, [0, 1, 2]) is not None
 
 
-def test_a_transaction_settles_without_a_word() -> None:
+def test_a_record_that_a_transaction_consumes_needs_no_ack() -> None:
     handed = member()
     handed.hand(1, 4, [0])
     assert handed.lease(at(0, 0)) == (1, 4)
@@ -476,7 +476,7 @@ def test_a_transaction_settles_without_a_word() -> None:
     assert (handed.open, handed.settles.due) == (0, False)
 
 
-def test_much_is_said_in_several_messages() -> None:
+def test_many_acks_are_split_over_several_messages() -> None:
     """Brokers refuse a message of more than they can answer without holding up others."""
     handed = member()
     each_second = range(0, 4 * MAX_ITEMS, 2)

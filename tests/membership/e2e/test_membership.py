@@ -81,7 +81,7 @@ async def test_brokers_that_cannot_be_added(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.not_with_secure("the commands are given no context")
-async def test_commands_check_first_can_be_repeated_and_say_what_is_left(tmp_path, capsys, monkeypatch):
+async def test_commands_check_first_can_be_repeated_and_report_unfinished_work(tmp_path, capsys, monkeypatch):
     async with fleet(tmp_path) as brokers:
         endpoint = (await brokers.start("n1")).client_address
         await brokers.start("n9")  # a cluster of its own

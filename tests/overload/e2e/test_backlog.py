@@ -117,7 +117,7 @@ def test_the_command_line(holdfast: Holdfast) -> None:
 
 
 @pytest.mark.slow
-async def test_limits_that_are_none(endpoint: str) -> None:
+async def test_invalid_backlog_limits_are_refused(endpoint: str) -> None:
     async with holdfast.connect(endpoint) as bus:
         with pytest.raises(InvalidArgumentError, match="max_records"):
             BacklogLimit("g", -1)

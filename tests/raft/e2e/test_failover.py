@@ -71,7 +71,7 @@ async def test_leader_and_follower_are_killed_under_load(tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.timeout(180)
-async def test_all_brokers_at_once_lose_nothing(tmp_path: Path) -> None:
+async def test_killing_all_brokers_at_once_loses_nothing(tmp_path: Path) -> None:
     with LocalCluster(tmp_path) as cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("orders", partitions=2)

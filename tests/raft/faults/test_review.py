@@ -44,7 +44,7 @@ def test_a_snapshot_older_than_the_state_is_answered_not_loaded() -> None:
     assert node.values == values
 
 
-def test_half_a_snapshot_is_let_go_when_another_leader_sends_entries() -> None:
+def test_a_partial_snapshot_is_discarded_when_another_leader_sends_entries() -> None:
     """It kept its half-filled environment, and the disk under it, until the old link broke."""
     data, covers = donor([f"v{number}" for number in range(9)])
     node = OurNode(Clock(), "b", ("a", "c"))

@@ -39,12 +39,12 @@ def test_there_and_back() -> None:
     assert make_inject(False) is no_context
 
 
-def test_an_invalid_span_is_none() -> None:
+def test_an_invalid_span_injects_no_context() -> None:
     with trace.use_span(NonRecordingSpan(SpanContext(0, 0, is_remote=False))):
         assert make_inject(True)() is None
 
 
-def test_what_carries_nothing() -> None:
+def test_headers_without_a_valid_traceparent_give_no_context() -> None:
     assert extract(()) is None
     assert extract((("traceparent", b"nonsense"),)) is None
     assert extract((("tracestate", b"vendor=x"),)) is None

@@ -41,15 +41,13 @@ def points(reader: InMemoryMetricReader) -> dict[str, list[tuple[dict[str, Any],
     }
 
 
-def test_without_a_meter_provider_there_are_none(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_there_are_no_metrics_without_a_meter_provider(monkeypatch: pytest.MonkeyPatch) -> None:
     assert client_metrics() is None
     monkeypatch.setattr(metrics, "get_meter_provider", metrics.NoOpMeterProvider)
     assert client_metrics() is None
 
 
-async def test_what_a_client_publishes_and_handles_is_measured(
-    tmp_path: Path, reader: InMemoryMetricReader
-) -> None:
+async def test_publishes_and_handler_calls_are_measured(tmp_path: Path, reader: InMemoryMetricReader) -> None:
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("keyed", idempotency_ttl_ms=60_000)
 

@@ -63,7 +63,7 @@ async def test_every_broker_names_the_leader_and_its_links(
 
 
 @pytest.mark.slow
-async def test_a_full_quota_is_said_once_and_so_is_its_end(
+async def test_a_full_quota_is_logged_once_and_so_is_its_end(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     settings = {"quota_bytes": 64 << 20, "maintenance": {"interval_ms": 20}}
@@ -79,7 +79,7 @@ async def test_a_full_quota_is_said_once_and_so_is_its_end(
         await said(caplog, "publishes are refused for lack of space")
 
 
-async def test_the_first_dead_letter_of_a_group_is_said(
+async def test_the_first_dead_letter_of_a_group_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:

@@ -201,7 +201,7 @@ async def test_sampling_keeps_whole_traces_or_nothing(
     assert [sorted(names) for names in kept.values()] == [whole] * len(kept)
 
 
-async def test_what_a_transaction_publishes_has_spans(
+async def test_the_records_of_a_transaction_have_spans(
     tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with tracing(receiver, monkeypatch) as tracer:

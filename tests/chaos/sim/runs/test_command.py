@@ -48,7 +48,7 @@ def test_a_single_seed_gives_its_trace_and_its_timeline(capsys: pytest.CaptureFi
 
 
 @pytest.mark.release
-def test_a_failing_seed_is_told_with_its_commit_and_how_to_repeat_it(
+def test_a_failing_seed_is_reported_with_its_commit_and_how_to_repeat_it(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     # One seed that passes comes first, as long as the kept plans are recent.
@@ -73,7 +73,7 @@ def test_a_failing_seed_is_told_with_its_commit_and_how_to_repeat_it(
 
 
 @pytest.mark.release
-def test_a_failing_plan_is_made_small_and_what_is_left_can_be_run(
+def test_a_failing_plan_is_shrunk_and_the_result_can_be_run(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     file = tmp_path / "plans"
@@ -103,7 +103,9 @@ def test_a_failing_plan_is_made_small_and_what_is_left_can_be_run(
 
 
 @pytest.mark.slow
-def test_what_cannot_be_run_is_said(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_an_unknown_bug_or_unreadable_plan_is_reported(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     assert main(["--sabotage", "no_such_bug"]) == 2
     assert "no planted bug 'no_such_bug'" in capsys.readouterr().err
     assert main(["--plan", str(tmp_path / "missing")]) == 2

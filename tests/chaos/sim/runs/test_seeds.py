@@ -45,7 +45,7 @@ def test_fresh_seeds(number: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("plans", ONCE_FAILED)
-def test_what_once_failed(plans: list[Plan]) -> None:
+def test_plans_that_once_failed_pass(plans: list[Plan]) -> None:
     for plan in plans:
         outcome = run_plan(plan)
         if outcome.violations:
