@@ -32,7 +32,7 @@ class Delivery:
         self.issuer = issuer
         self.number = number
         self.sent_us = sent_us
-        #: More records wait behind a key of this delivery.
+        #: The broker holds more records of a key of this delivery. A worker cannot see that by itself.
         self.has_backlog = False
         #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False

@@ -31,7 +31,7 @@ _EXHAUSTED = (
     errors.OverloadedError,
     errors.UnavailableError,
 )
-#: Celery's default policy makes all its retries within this time.
+#: For this long after the client's retries have failed, Celery's own retries fail at once, to save the wait.
 _RETRIES_SECONDS = 1.0
 #: This holds the URL, time and error of each connection's last failure. kombu replaces a failed transport.
 _failures: WeakKeyDictionary[Any, tuple[str, float, errors.HoldfastError]] = WeakKeyDictionary()
