@@ -1,11 +1,10 @@
-"""Restores a backup into a new data directory, as it was behind one log entry.
+"""Restores a backup into a new data directory, in the state after a chosen log entry.
 
-The tables of a backup point are loaded, with the log entries that they refer to; then the entries up to the
-wanted one are applied by the state machine, as a broker that was behind would do it. What comes out is
-compared with the digests that the cluster had at the points on the way.
+The restore loads the tables of a backup point, with the log entries that they refer to. The state machine
+then applies the later entries. At each point on the way, the result is compared with the cluster's digests.
 
-The restored log goes on as another history: an index behind the restored one means something else there than
-it did in the cluster that was copied.
+The restored log continues as a new history, because its later indexes name other entries than they did in
+the original cluster.
 """
 
 from __future__ import annotations
@@ -335,7 +334,7 @@ def _check_batches(r: Reader) -> None:
     """Read every local batch and compare it with its hash.
 
     Raises:
-        StorageError: one is not what was backed up.
+        StorageError: a batch differs from the one that was backed up.
     """
     for topic_id, partition, state in partitions.scan_states(r):
         expected = state.start_offset

@@ -259,11 +259,10 @@ class Catalog:
             self.marker_lost = False
 
     def add(self, point: Point) -> Point:
-        """Keep a point, whose files are there already.
+        """Store a point whose files are already written.
 
-        It takes the place of one of the same index, and, when the log leads to it, of one that lies close
-        behind another: whoever backs up every few seconds gets a point an hour, and can restore what lies
-        between.
+        It replaces a point with the same index. If the log leads to it, it also replaces a recent point.
+        Frequent backups thus keep one point an hour, and can still restore every index in between.
         """
         replaced = [known for known in self.points if known.index == point.index]
         if not replaced and len(self.points) > 1:
@@ -320,7 +319,7 @@ class Catalog:
         self.points.sort(key=lambda each: each.index)
 
     def mend(self) -> None:
-        """Let go of what is damaged or missing, once a later point has what brokers still had of it."""
+        """Drop damaged and missing files, once a later point has copied what the brokers still had."""
         while self.damaged:
             self.discard(self.damaged.pop())
         lost = {file.name for file in self.missing()}

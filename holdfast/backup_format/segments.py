@@ -108,7 +108,7 @@ class LogWriter:
                 self.flush()
 
     def flush(self) -> None:
-        """Write what has been taken and is not in a file yet.
+        """Write the buffered data to a file.
 
         Raises:
             StorageFullError, StorageError: as ``Target.write``.
@@ -175,7 +175,7 @@ class TableWriter:
             self.flush()
 
     def flush(self) -> None:
-        """Write what has been taken and is not in a file yet.
+        """Write the buffered data to a file.
 
         Raises:
             StorageFullError, StorageError: as ``Target.write``.

@@ -45,9 +45,9 @@ class Issued:
         return files.make_folder(folder, {files.CA: self.ca, files.CERT: self.cert, files.KEY: self.key})
 
     def replace(self, folder: Path) -> None:
-        """Put these files in the place of those in a folder, while programs use them.
+        """Replace the files in a folder while programs use them.
 
-        Each changes at once. With a new key there is a moment in which key and certificate do not match.
+        Each file changes atomically. With a new key there is a moment in which key and certificate do not match.
         """
         if (folder / files.KEY).read_bytes() != self.key:
             files.replace(folder / files.KEY, self.key)
@@ -58,8 +58,8 @@ class Issued:
 class Authority:
     """Signs certificates with its key.
 
-    Those of brokers have the extended key usages serverAuth and clientAuth, those of clients clientAuth:
-    a client that is called like a broker is none.
+    A broker's certificate has the extended key usages serverAuth and clientAuth. A client's has only
+    clientAuth, so a client cannot pass for a broker by taking its name.
     """
 
     def __init__(self, cert: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
@@ -127,8 +127,7 @@ class Authority:
 
         Args:
             node_id: its common name and its first DNS name.
-            hosts: names and IP addresses by which clients and brokers reach it. Those by which a machine
-                calls itself are added.
+            hosts: names and IP addresses by which clients and brokers reach it. The loopback names are added.
             begins: None: an hour ago, because clocks differ.
             ends: None: a year from now.
 

@@ -46,7 +46,7 @@ def look_at(cert: Path, key: Path | None, ca: Path | None, now: datetime) -> Loo
     """Read a certificate, and say what is wrong.
 
     Args:
-        key: None: it is not looked at.
+        key: the private key. With None, no key is checked.
         ca: authorities, one of which has to have signed it or what follows it in its file; None: as ``key``.
 
     Raises:

@@ -92,7 +92,7 @@ class CertificateDirectory:
     def complete(
         self, brokers: Mapping[str, Sequence[str]], clients: Collection[str], *, days: int = DAYS
     ) -> None:
-        """Make what is missing of all this, and renew what ends soon; whatever else is there stays."""
+        """Create the missing certificates, and renew those that expire soon. All others stay."""
         if not self.authority_files[0].exists():
             self.create(self.path, brokers, clients, days=days)
             return
@@ -182,13 +182,13 @@ class CertificateDirectory:
                     yield Entry(kind, _to_name(folder.name), folder)  # type: ignore[arg-type]
 
     def renew(self, names: Collection[str] = (), *, days: int = DAYS) -> list[Entry]:
-        """Give certificates a later end, under the same keys; the authority, too, when it would end before.
+        """Renew certificates with the same keys, and also the authority if it would expire before them.
 
         Args:
             names: of brokers and clients; none: all.
 
         Raises:
-            InvalidArgumentError: nobody here has such a name.
+            InvalidArgumentError: no broker or client has one of the names.
             FailedPreconditionError: the authority is not here.
         """
         found = list(self.entries())

@@ -1,9 +1,8 @@
 """Publishes in order, so that one number says how many records are stored.
 
-``Client.publish`` has many batches under way: after a refusal, records behind
-the refused one are stored. Here it is one request at a time, which brokers store
-whole or not at all. Whatever stops it, the records before that are stored, and
-those after it are not.
+``Client.publish`` has many batches in flight, so records after a refused one may be stored. The appender
+sends one request at a time, which brokers store whole or not at all. After a failure, all earlier records
+are stored, and no later ones.
 """
 
 from __future__ import annotations

@@ -80,7 +80,7 @@ class HeaderColumn:
 
 
 def _entries(records: records_pb2.Records, count: int) -> tuple[list[int], list[bytes]]:
-    """List the indexes of all entries, and these serialised anew: encoders may order fields as they like.
+    """Return the indexes of all entries, and the entries re-encoded, because field order may vary.
 
     An index 0 that is not the first may be left out.
     """

@@ -127,7 +127,7 @@ class ContextFile:
 
     @contextmanager
     def change(self) -> Iterator[Contexts]:
-        """Change the contexts: all that the block does, or nothing when it fails.
+        """Let a block change the contexts, and save the changes only if the block succeeds.
 
         Raises:
             ConfigurationError: as ``read``, or there is no place for the file.
@@ -172,7 +172,7 @@ def from_environment(environment: Mapping[str, str]) -> Target:
 
 
 def find(given: Target, context: str | None, environment: Mapping[str, str]) -> Target:
-    """Complete what was given: by the environment, a context, or the brokers of this machine.
+    """Fill in a target's missing values from the environment, a context, or the local brokers.
 
     Args:
         context: the name of one; None: that of ``HOLDFAST_CONTEXT`` or, where no address is known, the one

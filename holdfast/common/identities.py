@@ -1,4 +1,4 @@
-"""Names of callers: in certificates, tokens and grants."""
+"""Checks the names of callers, as they appear in certificates, tokens and grants."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def fault_of(identity: str) -> str | None:
 
 
 def check_identity(identity: str, field: str = "identity") -> None:
-    """Refuse what is no identity.
+    """Check that a name is a valid identity.
 
     Raises:
         InvalidArgumentError: with what is wrong; ``metadata["field"]`` is ``field``.

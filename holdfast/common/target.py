@@ -38,7 +38,7 @@ class Target:
         return {name: getattr(self, name) for name in ("ca", *_IDENTITY)}
 
     def completed_by(self, other: Target) -> Target:
-        """Take what is missing from another one; a certificate or a token as a whole."""
+        """Fill in missing values from another target. A certificate or a token is taken as a whole."""
         missing = [name for name in ("endpoints", "ca") if getattr(self, name) is None]
         if all(getattr(self, name) is None for name in _IDENTITY):
             missing += _IDENTITY

@@ -6,7 +6,7 @@ from holdfast.errors import FailedPreconditionError
 
 
 class DatabaseError(FailedPreconditionError):
-    """The connection cannot be used for that; the message says what to change."""
+    """Reports a connection that is unfit for an operation. The message says what to change."""
 
 
 def no_transaction(hint: str) -> DatabaseError:

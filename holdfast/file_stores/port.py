@@ -25,7 +25,7 @@ class Target(Protocol):
         return self.read(name)[start : start + length]
 
     def write(self, name: str, data: bytes) -> None:
-        """Keep a file: whole and durable on return.
+        """Store a file. It is complete and durable when the call returns.
 
         Raises:
             StorageFullError: no room; nothing of it is kept.

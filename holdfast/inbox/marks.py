@@ -210,7 +210,7 @@ def _checked(keep: Duration) -> float:
 
 
 def _origin(record: Record) -> tuple[str, int, int, int]:
-    """Place and time of append of a record, or of the one it is a repetition of."""
+    """Return the place and the append time of a record, or of its original if the record is a copy."""
     return origin(record.topic, record.headers) or (
         record.topic,
         record.partition,

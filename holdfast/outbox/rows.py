@@ -1,9 +1,8 @@
 """Reads and writes the rows of an outbox.
 
-Rows of a topic are published in the order of their numbers. A number is drawn when a row is put, not when it
-is committed: of two transactions at the same time, the one with the lower number may be committed, and
-published, later. Whoever needs the order of a key holds a lock on what the key stands for before putting, as
-for the change itself.
+Rows of a topic are published in the order of their numbers. A row gets its number at ``put``, not at the
+commit. Of two concurrent transactions, the one with the lower number may therefore be published later. A
+program that needs the order of a key must lock the key's entity before it calls ``put``.
 
 A number alone does not identify a row: after a failover or a restore, the database gives the numbers of lost
 rows to new ones.

@@ -45,7 +45,7 @@ _Path = tuple[str | int | None, ...]
 
 
 class Cost:
-    """Adds up the rules that a schema applies to each place in a value.
+    """Adds up the rules that a schema applies to each path in a value.
 
     Raises:
         InvalidArgumentError: the schema is recursive or too large, or refers to another document.
@@ -206,12 +206,12 @@ class Cost:
 
 
 def _most_repeated(counts: Counter[_Path]) -> int:
-    """Return the highest count of a place that a value can have any number of times."""
+    """Return the highest count of a path that a value can have any number of times."""
     return max((count for path, count in counts.items() if None in path), default=0)
 
 
 def _parts(value: Any, name: str | int | None) -> list[Any]:
-    """Return what one step of a place selects in a decoded value."""
+    """Return what one step of a path selects in a decoded value."""
     if isinstance(value, dict):
         return [*value, *value.values()] if name is None else [value.get(name)]
     return value if isinstance(value, list) else []

@@ -197,7 +197,7 @@ class LocalBroker:
     # -- the leader ---------------------------------------------------------------------
 
     def turn(self) -> bool:
-        """Answer what was proposed, do what is due; False: nothing was proposed."""
+        """Apply the queued proposals and run the due work. Tell whether there was a proposal."""
         self.live.tick()
         some = bool(self._proposed)
         while self._proposed:

@@ -581,7 +581,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         raise _endless()
 
     async def _quiet(self) -> bool:
-        """Let everything happen that can at this time; False: nothing did."""
+        """Run all work that is possible at the present virtual time, and tell whether there was any."""
         steps, still, before = 0, 0, self._at_work()
         now = asyncio.get_running_loop().time
         since = now()

@@ -117,7 +117,7 @@ class LocalChannel:
         return call
 
     async def close(self, grace: float | None = None) -> None:
-        """Cancel what is under way."""
+        """Cancel the calls in flight."""
         self._closed = True
         streams, self._streams = self._streams, set()
         for stream in streams:

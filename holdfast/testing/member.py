@@ -44,7 +44,7 @@ class LocalLink(Link):
 
     @property
     def waiting(self) -> bool:
-        """Records are here that nobody has taken."""
+        """Tell whether delivered records wait to be taken."""
         return bool(self.core.queue) and not self.closed
 
     @property
@@ -57,7 +57,7 @@ class LocalLink(Link):
         self._waits_at = self._refused_at
 
     def turn(self) -> bool:
-        """Hand over what there is to say, in both directions; False: nothing."""
+        """Pass the pending messages in both directions, and tell whether there were any."""
         if self.closed or self.failure is not None:
             return False
         if self.recovering or self._waits_at == self._broker.changes:
@@ -105,7 +105,7 @@ class LocalLink(Link):
         self._hang_up(orderly=True)
 
     async def stop(self) -> None:
-        """End the session without a word."""
+        """End the session without leaving the group."""
         self.cut()
 
     def _hang_up(self, *, orderly: bool = False) -> None:

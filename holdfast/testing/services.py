@@ -51,7 +51,7 @@ class LocalEngine:
         broker.on_applied = self._applied
 
     def close(self) -> None:
-        """Answer nobody any more."""
+        """Stop answering calls."""
         self._broker.on_applied = None
         self.bridge.close()
 
@@ -83,7 +83,7 @@ class LocalEngine:
         pass  # Virtual time never goes back, so the log's clock is never ahead.
 
     def restart(self) -> None:
-        """Begin another term, in which nothing is left but what is in the log."""
+        """Begin a new term, which loses all state that is not in the log."""
         self._broker.restart()
         self.bridge.report((), self._progress())
 

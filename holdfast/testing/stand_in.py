@@ -30,11 +30,11 @@ class StandIn:
     """Connects a client to a broker in memory, for as long as a test takes.
 
     Args:
-        client: not open.
-        broker: answers it.
-        start: has the client's handlers run; called when they have to.
-        stop: ends them, given seconds of grace.
-        runners: returns their runners.
+        client: a client that is not open.
+        broker: the broker that answers the client.
+        start: starts the client's handlers, before the first call that needs them.
+        stop: stops the handlers, with a grace period in seconds.
+        runners: returns the handlers' runners.
     """
 
     def __init__(

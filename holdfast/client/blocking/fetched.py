@@ -1,4 +1,4 @@
-"""Records on their way from the loop's thread to those that iterate."""
+"""Passes records from the event loop's thread to the threads that iterate over them."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from holdfast.client.model.types import Record
 
 
 class Fetched:
-    """Records that were fetched and are not begun.
+    """Holds the records that were fetched and are not begun.
 
-    The loop's thread adds to them, and takes away what goes to others; any thread takes the next one.
+    The loop's thread adds records, and removes those that the member loses. Any thread may take a record.
     """
 
     def __init__(self) -> None:

@@ -83,7 +83,7 @@ class LoopThread:
         return cast(_T, result)
 
     def try_run(self, work: Coroutine[Any, Any, None], seconds: float) -> bool:
-        """Run, and wait for so many seconds at most; whether it has ended. Not on the loop's own thread."""
+        """Run work from another thread, wait for a limited time, and tell whether the work has ended."""
         if not self.running or asyncio._get_running_loop() is self._loop:
             work.close()
             return False

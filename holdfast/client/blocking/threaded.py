@@ -34,7 +34,7 @@ _LAST_MOMENT = 1.0
 
 
 class ThreadedClient:
-    """Runs the calls of any thread on the client's, and hands over what is sent.
+    """Runs the calls of any thread on the client's thread, and passes the records of ``send`` to it.
 
     Raises:
         HoldfastError: as ``Client.start``.
@@ -208,7 +208,7 @@ class ThreadedClient:
             self._hand_over()  # The closed client refuses the blocked records, which logs their loss.
 
     def finish(self, seconds: float) -> str:
-        """Deliver what was sent, for at most so long: the program ends. What went wrong, or nothing."""
+        """Deliver the unsent records at the program's exit, within a time limit. Return any error's text."""
 
         async def flush() -> None:
             async with asyncio.timeout(seconds):

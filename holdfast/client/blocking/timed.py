@@ -21,7 +21,7 @@ class TimeLimit:
         self.set(None)
 
     def set(self, seconds: float | None) -> None:
-        """Give the following waits so many seconds together, or no limit."""
+        """Set one time limit for all following waits together, or remove the limit."""
         self._seconds = seconds
         self._until: float | None = None
 

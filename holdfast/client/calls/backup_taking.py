@@ -1,7 +1,7 @@
 """Takes a backup: asks a broker for what is new, writes it, and adds a point.
 
-What breaks off loses nothing: files of log entries stay, and the next run, or the next try with another
-broker, asks for what follows them.
+An interrupted backup loses no work. Its log files stay, and the next run, or the next attempt with another
+broker, continues after them.
 """
 
 from __future__ import annotations

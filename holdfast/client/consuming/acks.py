@@ -33,7 +33,7 @@ class PartitionAcks:
         self.acked.drop_below(start)
 
     def deliver(self, first: int, last: int) -> list[tuple[int, int]]:
-        """Note a delivery; the parts of it that were acknowledged before and are to be left out."""
+        """Note a delivery, and return its ranges that are already acknowledged and must be skipped."""
         self.delivered.add_range(first, last)
         if not self.acked:
             return []
@@ -43,7 +43,7 @@ class PartitionAcks:
         return again
 
     def ack(self, offset: int) -> bool:
-        """Acknowledge one; False when that changes nothing."""
+        """Acknowledge an offset, and tell whether there is a new ack to send."""
         if offset < self.committed or not self.acked.add(offset):
             return False
         if offset in self.delivered:

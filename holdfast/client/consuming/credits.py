@@ -11,7 +11,7 @@ from holdfast.v1 import bus_pb2
 
 @dataclass(slots=True)
 class Credits:
-    """Holds what the application allows, and what the broker was told of it on this connection."""
+    """Holds the application's limits, and the credits and pauses that this connection has sent."""
 
     #: The maximum number of delivered records that are not settled.
     max_in_flight: int
@@ -33,7 +33,7 @@ class Credits:
     taken: bool = False
 
     def reset(self) -> None:
-        """Forget what the last connection was told and has brought."""
+        """Forget the credits, pauses and received bytes of the last connection."""
         self.granted, self.paused_there, self.bytes_came, self.taken = 0, False, 0, False
         self.closing = False
 

@@ -163,7 +163,7 @@ class MemberCore:
     def obstacle(self, record: Record) -> Obstacle | None:
         """Return why work on a record may not begin now, or None if it may. Any thread may ask.
 
-        Every way of taking a record asks this, and so does whoever keeps a taken record waiting.
+        Every method that takes a record calls this, and so does code that queues taken records.
         """
         if not self.leases.is_valid():
             return UNCONFIRMED

@@ -298,7 +298,7 @@ class Membership:
         return self._core.records.holds(record)
 
     def _after(self, is_due: bool) -> Awaitable[None]:
-        """Carry out what a call has led to, and plan a flush if the call has left something to send."""
+        """Carry out the core's decisions after a call, and schedule a flush if there is something to send."""
         if is_due:
             self.link.flush_soon()
         self.link.carry_out()

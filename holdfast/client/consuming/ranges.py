@@ -1,4 +1,4 @@
-"""Sets of offsets, kept as ranges: acknowledgements mostly come in order, so most sets are one range."""
+"""Keeps sets of offsets as ranges. Acknowledgements mostly come in order, so most sets are one range."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class RangeSet:
         return at >= 0 and offset <= self._lasts[at]
 
     def add(self, offset: int) -> bool:
-        """Add one; False when it was there."""
+        """Add an offset, and tell whether it is new."""
         lasts = self._lasts
         if lasts and lasts[-1] + 1 == offset:
             lasts[-1] = offset

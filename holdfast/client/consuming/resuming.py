@@ -271,7 +271,7 @@ class ResumingReplay(ABC, Generic[_Request]):
 
     @abstractmethod
     def _resumed(self) -> _Request:
-        """Return the request that goes on where the replay has come to."""
+        """Return the request that resumes the replay at its present position."""
 
     def _name_reached(self, request: _Request) -> None:
         """Add any offsets that a promoted cluster must check, and that a resumed request lacks."""

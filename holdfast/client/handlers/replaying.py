@@ -21,7 +21,7 @@ LEAVE_GRACE = 7 * 86_400.0
 
 
 class ReplayRunner(Protocol):
-    """Names what is needed of the runner of one replay."""
+    """Declares the methods of a replay's runner that this module uses."""
 
     async def run(self) -> None: ...
 

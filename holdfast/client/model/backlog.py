@@ -88,7 +88,7 @@ def from_limits(limits: Iterable[topics_pb2.BacklogLimit]) -> tuple[BacklogLimit
 
 
 def from_backlogs(backlogs: Iterable[topics_pb2.GroupBacklog]) -> tuple[GroupBacklog, ...]:
-    """Return what is used of them."""
+    """Convert the brokers' reports of the use of backlog limits."""
     return tuple(
         [
             GroupBacklog(each.group, _STATES.get(each.state, "unknown"), each.records, each.lag_ms, each.used)

@@ -29,7 +29,7 @@ def to_position(place: PositionInput, field: str, now_us: int | None = None) -> 
         now_us: the time from which "how long ago" counts; None: the system's time.
 
     Raises:
-        InvalidArgumentError: it is none.
+        InvalidArgumentError: the value is not a position.
     """
     if isinstance(place, str):
         relative = is_relative(place)

@@ -1,7 +1,7 @@
 """Publishes with idempotency keys. Each topic and priority has one call, repeated until it is answered.
 
-The key makes a repeat harmless, whoever sends it: there is no producer id, no
-sequence and no epoch, and a program that starts again may repeat what it was at.
+The key makes a duplicate harmless, whichever process sends it. So there is no producer id, sequence or
+epoch, and a restarted program may publish its last records again.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class _Queue:
     """Holds the records of one topic and priority.
 
     Attributes:
-        under_way: those of the call that is not answered.
+        under_way: the records of the call in flight.
         size: the bytes of all its records.
         sender: runs while there is something to send.
     """
@@ -198,7 +198,7 @@ class KeyedProducer:
             await asyncio.wait(senders)
 
     async def close(self) -> None:
-        """Send what waits, then stop."""
+        """Send the waiting records, then stop."""
         self._closed = True
         await self.flush()
 

@@ -124,7 +124,7 @@ class MergedCommits:
         return merge
 
     async def _send_all(self, kind: _Kind) -> None:
-        """Send what waits, and let the next parts collect while that is in flight."""
+        """Send the waiting merges, and collect the next parts while those are in flight."""
         unsent = self._unsent[kind]
         try:
             while await _collect(unsent):

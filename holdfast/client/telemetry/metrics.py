@@ -144,7 +144,7 @@ class ClientMetrics:
         self._fallbacks.add(1, {"messaging.system": "holdfast", "cloud.availability_zone": zone})
 
     def table_reloaded(self, topic: str) -> None:
-        """Count that a table loads anew."""
+        """Count that a table is loaded again."""
         self._reloads.add(1, {"messaging.system": "holdfast", "messaging.destination.name": topic})
 
     def published(

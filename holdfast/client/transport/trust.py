@@ -1,7 +1,7 @@
 """Explains why a client and a broker do not trust each other.
 
-gRPC says little of a failed handshake, and brokers end one without a word. So the client looks for itself: it
-opens a second connection to the same address.
+gRPC reports little about a failed handshake, and brokers give no reason. So the client opens a test
+connection to the same address.
 """
 
 from __future__ import annotations
@@ -83,9 +83,9 @@ class TrustCheck:
         self._looked_with: object = None
 
     async def fault(self) -> str:
-        """Say which side has to mend what; empty: nothing is wrong, or it cannot be told.
+        """Describe the fault and the side that must fix it. Return an empty string if none is found.
 
-        Many may ask: one look serves all of a second.
+        All callers within one second share one test connection.
         """
         now = asyncio.get_running_loop().time()
         certificates = self._credentials.channel
@@ -215,10 +215,10 @@ class TrustCheck:
 
 
 async def _connect(address: str, context: ssl.SSLContext) -> _Seen:
-    """Shake hands, and wait for the broker to speak.
+    """Make a TLS handshake, and wait for the broker's first data.
 
     Raises:
-        OSError: nobody is there.
+        OSError: the connection fails.
     """
     host, _, port = address.rpartition(":")
     try:

@@ -69,7 +69,7 @@ def parse_place(text: str, field: str) -> str | int | datetime | Cut | dict[int,
 
 
 async def fix_end(bus: Client, cursor: Cursor, asked: str | None) -> None:
-    """Note in a cursor what a moving end means now, unless the cursor has that from an earlier request."""
+    """Resolve a relative end such as ``latest`` and store it in a cursor, unless the cursor has one."""
     if cursor.end_for(asked) not in ("", FINISHED):
         return
     cursor.end_stamp, cursor.end = _checksum(asked or ""), ""

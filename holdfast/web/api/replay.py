@@ -102,7 +102,7 @@ class _Reader:
         return aclosing(self._bus.replay_batches(self._topic, **options))
 
     async def check(self) -> None:
-        """Raise what the brokers have against the replay, while the response can still have a status."""
+        """Raise the brokers' refusal of the replay now, while the response can still get an error status."""
         async with self.batches(follow=True, on_progress=_stop_at_first_answer) as batches:
             with suppress(_AnsweredError):
                 await anext(batches, None)
