@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from holdfast import Client, SchemaInfo, errors
+from holdfast.apply.importing import import_object
 from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Json
-from holdfast.common.importing import import_object
 from holdfast.schemas.documents import to_text
 from holdfast.schemas.files import read_schema
 from holdfast.schemas.versions import Proposal

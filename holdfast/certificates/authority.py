@@ -47,7 +47,7 @@ class Issued:
     def replace(self, folder: Path) -> None:
         """Replace the files in a folder while programs use them.
 
-        Each file changes atomically. With a new key there is a moment in which key and certificate do not match.
+        Each file changes atomically. With a new key, the key and the certificate briefly do not match.
         """
         if (folder / files.KEY).read_bytes() != self.key:
             files.replace(folder / files.KEY, self.key)

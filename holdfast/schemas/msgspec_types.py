@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-from holdfast.common.payload_types import separate_members, without_alias
 from holdfast.schemas import scalars
 from holdfast.schemas.documents import resolve
+from holdfast.schemas.payload_types import separate_members, without_alias
 
 _TIME_FORMATS = {inspect.DateTimeType: "date-time", inspect.TimeType: "time"}
 

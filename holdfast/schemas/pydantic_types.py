@@ -11,8 +11,8 @@ from typing import Any
 from pydantic import PydanticInvalidForJsonSchema, TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema
 
-from holdfast.common.payload_types import core_fields, is_users_serializer
 from holdfast.schemas import scalars
+from holdfast.schemas.payload_types import core_fields, is_users_serializer
 
 _NUMBER = {"type": ["string", "number"], "pattern": scalars.DECIMAL}
 #: pydantic also reads these forms, so a user's serializer may write them without needing a validator.

@@ -8,9 +8,9 @@ from typing import Any
 import jsonschema_rs
 import msgspec
 
-from holdfast.common.payload_types import needs_pydantic
 from holdfast.schemas import msgspec_types
 from holdfast.schemas.documents import constants, refused, subschemas, target, to_text
+from holdfast.schemas.payload_types import needs_pydantic
 from holdfast.schemas.scalars import COMPUTED, DECIMAL, RULES, leave_unchecked
 from holdfast.schemas.validator import OPTIONS
 

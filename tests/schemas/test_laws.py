@@ -16,8 +16,8 @@ from holdfast import PayloadError
 from holdfast.client.model.encoding import to_value
 from holdfast.client.model.payloads import decoder_for
 from holdfast.client.model.round_trips import IgnoredFields
-from holdfast.common.payload_types import field_names, to_json
 from holdfast.schemas.documents import to_text
+from holdfast.schemas.payload_types import field_names, to_json
 from holdfast.schemas.python_types import document_of, legacy_document_of
 from holdfast.schemas.validator import Validator, validator_of
 from holdfast.schemas.versions import Proposal

@@ -9,7 +9,7 @@ from typing import Any
 import typer
 
 import holdfast
-from holdfast.common.importing import import_object
+from holdfast.apply.importing import import_object
 
 
 def load_object(reference: str) -> Any:

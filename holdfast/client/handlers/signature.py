@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 from holdfast.client.handlers.context import Context
 from holdfast.client.model.types import Record
-from holdfast.common.payload_types import without_alias
 from holdfast.errors import InvalidArgumentError
+from holdfast.schemas.payload_types import without_alias
 
 if sys.version_info >= (3, 14):
     import annotationlib

@@ -20,8 +20,8 @@ import msgspec
 from holdfast.client.model.inputs import to_key
 from holdfast.client.model.round_trips import describe_loss
 from holdfast.client.model.types import Record
-from holdfast.common.payload_types import field_names, is_pydantic, needs_pydantic
 from holdfast.errors import InvalidArgumentError
+from holdfast.schemas.payload_types import field_names, is_pydantic, needs_pydantic
 
 logger = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin, get_ty
 
 import msgspec
 
-from holdfast.common.payload_types import bare_type, type_parts
+from holdfast.schemas.payload_types import bare_type, type_parts
 
 
 class Shape(NamedTuple):

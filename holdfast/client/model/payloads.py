@@ -19,14 +19,14 @@ import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payload_tags import lookalikes, shapes_of
-from holdfast.common.payload_types import (
+from holdfast.errors import InvalidArgumentError
+from holdfast.schemas.payload_types import (
     bare_type,
     custom_types,
     needs_pydantic,
     separate_members,
     without_alias,
 )
-from holdfast.errors import InvalidArgumentError
 
 logger = logging.getLogger(__name__)
 

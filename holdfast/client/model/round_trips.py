@@ -9,7 +9,7 @@ import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payloads import Decoder, decoder_for
-from holdfast.common.payload_types import core_fields, field_names, needs_pydantic, to_json
+from holdfast.schemas.payload_types import core_fields, field_names, needs_pydantic, to_json
 
 #: The cache of answers is bounded, because the keys of dicts can make any number of paths.
 _MAX_PATHS = 10_000

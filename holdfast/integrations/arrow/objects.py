@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pyarrow as pa
 
-from holdfast.common.payload_types import field_names, to_json
 from holdfast.integrations.arrow.schemas import JSON_TEXT
+from holdfast.schemas.payload_types import field_names, to_json
 
 
 def cell_reader(column: pa.DataType, aliases: Mapping[type, dict[str, str]]) -> Callable[[Any], Any]:

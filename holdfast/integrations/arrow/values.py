@@ -15,7 +15,10 @@ import pyarrow.json
 from msgspec import inspect
 
 from holdfast import decoder_for
-from holdfast.common.payload_types import (
+from holdfast.errors import InvalidArgumentError
+from holdfast.integrations.arrow.objects import cell_reader
+from holdfast.integrations.arrow.schemas import JSON_TEXT, common_type, from_json_schema, from_msgspec
+from holdfast.schemas.payload_types import (
     core_fields,
     is_users_serializer,
     needs_pydantic,
@@ -23,9 +26,6 @@ from holdfast.common.payload_types import (
     type_infos,
     without_alias,
 )
-from holdfast.errors import InvalidArgumentError
-from holdfast.integrations.arrow.objects import cell_reader
-from holdfast.integrations.arrow.schemas import JSON_TEXT, common_type, from_json_schema, from_msgspec
 
 _NATIVE = (
     inspect.NoneType,
