@@ -12,6 +12,7 @@ from typing import Any
 
 from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timers
+from holdfast.client.transport.tasks import retrieve_exception
 
 logger = logging.getLogger(__name__)
 
@@ -89,7 +90,7 @@ class SideCalls:
             Exception: any error of the function.
         """
         task = asyncio.ensure_future(self._run(function, argument))
-        task.add_done_callback(_retrieve_exception)
+        task.add_done_callback(retrieve_exception)
         call = SideCall(task)
         self.under_way[call] = None
         over = asyncio.get_running_loop().create_future()
@@ -162,9 +163,3 @@ def set_result(future: asyncio.Future[Any], result: object = None) -> None:
 def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
     if not future.done():
         future.set_exception(error if isinstance(error, Exception) else RuntimeError(repr(error)))
-
-
-def _retrieve_exception(task: asyncio.Task[None]) -> None:
-    """Retrieve a task's exception, so that asyncio does not log it if nobody awaits the task."""
-    if not task.cancelled():
-        task.exception()

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeAlias
 
+from holdfast.client.consuming.settles import MAX_ERROR_BYTES
 from holdfast.client.model.error_text import with_traceback
 from holdfast.client.model.handler_errors import (
     GivenBack,
@@ -18,8 +19,6 @@ from holdfast.client.model.handler_errors import (
 from holdfast.client.model.verdict import RELEASE, Outcome, PlannedRetry, Verdict
 from holdfast.errors import HoldfastError
 
-#: Brokers keep this many bytes of an error's UTF-8 text.
-MAX_ERROR_BYTES = 200
 #: Only this many characters of an error's message are examined, because a message may hold megabytes.
 _LOOKED_AT = 2_000
 

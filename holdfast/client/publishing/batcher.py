@@ -40,7 +40,7 @@ _MAX_REQUEST_BYTES = 4 << 20
 _MAX_REQUEST_BATCHES = 256
 
 #: A larger record does not fit into a gRPC message, whatever the brokers' limits are.
-_MAX_RECORD_BYTES = 60 << 20
+MAX_RECORD_BYTES = 60 << 20
 
 #: Brokers deliver whole batches, so a larger batch would be sent many times to a consumer that takes a
 #: thousand records at a time.
@@ -146,8 +146,8 @@ class Batcher(Settlement):
         buffer = self.buffer
         if buffer.used + size > buffer.capacity:
             buffer.check(size, name)
-        if size > _MAX_RECORD_BYTES or 0 < topic.max_record_bytes < size - RECORD_OVERHEAD:
-            if size > _MAX_RECORD_BYTES or self._now() < topic.looked_up + _LIMIT_SECONDS:
+        if size > MAX_RECORD_BYTES or 0 < topic.max_record_bytes < size - RECORD_OVERHEAD:
+            if size > MAX_RECORD_BYTES or self._now() < topic.looked_up + _LIMIT_SECONDS:
                 raise _too_large(size - RECORD_OVERHEAD, topic)
             self._on_doubt(topic)  # The limit may have been raised, so the brokers decide about this record.
         if key:
@@ -520,7 +520,7 @@ def _piece(values: Sequence[bytes], rows: list[int]) -> _Piece:
 
 
 def _too_large(size: int, topic: TopicQueue) -> RecordTooLargeError:
-    limit = topic.max_record_bytes or _MAX_RECORD_BYTES
+    limit = topic.max_record_bytes or MAX_RECORD_BYTES
     return RecordTooLargeError(
         f"record of {size} bytes is over the limit of {limit} bytes of topic {topic.name}",
         metadata={"size": str(size), "limit": str(limit)},

@@ -20,6 +20,7 @@ from holdfast.client.model.times import to_seconds
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import exit_guard
+from holdfast.client.publishing.batcher import MAX_RECORD_BYTES
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, fail_future
 from holdfast.client.publishing.expiry import Expiry
 from holdfast.client.publishing.lanes import Lane, Lanes
@@ -48,8 +49,6 @@ from holdfast.v1.methods import EventBus
 
 #: Brokers accept at most this many records with idempotency keys in one call.
 MAX_RECORDS = 1000
-#: A larger record does not fit into a gRPC message, whatever the brokers' limits are.
-_MAX_RECORD_BYTES = 60 << 20
 #: A publish times out this many seconds after its call, so that it can report the call's more exact error.
 _LAST_WORD = 0.5
 #: The shortest sleep in seconds, so that a timer that fires just before a deadline causes no busy loop.
@@ -171,10 +170,10 @@ class KeyedProducer:
         for name, text in pairs or ():
             record.headers.add(name=name, value=text)
         size = record.ByteSize() + len(token) + RECORD_OVERHEAD
-        if size > _MAX_RECORD_BYTES:
+        if size > MAX_RECORD_BYTES:
             raise RecordTooLargeError(
-                f"a record of {size} bytes; no broker takes more than {_MAX_RECORD_BYTES}",
-                metadata={"size": str(size), "limit": str(_MAX_RECORD_BYTES)},
+                f"a record of {size} bytes; no broker takes more than {MAX_RECORD_BYTES}",
+                metadata={"size": str(size), "limit": str(MAX_RECORD_BYTES)},
             )
         future: AckFuture = self._loop.create_future()
         try:

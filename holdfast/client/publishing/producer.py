@@ -36,7 +36,7 @@ from holdfast.client.telemetry.publish_spans import PublishSpans, ending
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.tasks import cancel
+from holdfast.client.transport.tasks import cancel, retrieve_exception
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
@@ -478,7 +478,7 @@ class Producer:
         finally:
             lookup = self._lookups.pop(topic.name, None)
             if lookup is not None:
-                lookup.add_done_callback(_retrieve_exception)
+                lookup.add_done_callback(retrieve_exception)
         topic.due = True
         self._hurry(topic)
 
@@ -710,12 +710,6 @@ class Producer:
                 raise NoLeaderError("the leader has been replaced")
             if silence > _STUCK_SECONDS:
                 raise UnavailableError(f"no answer for {silence:.0f} s")
-
-
-def _retrieve_exception(future: asyncio.Future[Any]) -> None:
-    """Retrieve an exception that callers receive in another way, so that asyncio does not log it."""
-    if not future.cancelled():
-        future.exception()
 
 
 async def _stream_error(call: _Stream, failure: BaseException, endpoint: Endpoint) -> HoldfastError:

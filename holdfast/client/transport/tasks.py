@@ -33,3 +33,9 @@ async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
             # The traceback would keep gRPC's calls alive until the next garbage collection. gRPC would then
             # outlive its last client, and a fork of this process would inherit it.
             error.__traceback__ = None
+
+
+def retrieve_exception(future: asyncio.Future[Any]) -> None:
+    """Retrieve an exception that callers receive in another way, so that asyncio does not log it."""
+    if not future.cancelled():
+        future.exception()
