@@ -80,7 +80,7 @@ class RecordTooLargeError(InvalidArgumentError):
 class SchemaError(InvalidArgumentError):
     """A value violates its topic's schema; ``path`` and ``rule`` say where and how."""
 
-    # The class keeps its parent's reason, because released clients retry an unknown reason until a timeout.
+    # This class keeps its parent's reason, because released clients would keep retrying an unknown one.
 
     @property
     def path(self) -> str:
@@ -438,7 +438,6 @@ def _collect(base: type[HoldfastError]) -> dict[str, type[HoldfastError]]:
     return found
 
 
-#: Maps each reason on the wire to its error class.
 BY_REASON: Mapping[str, type[HoldfastError]] = _collect(HoldfastError)
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-#: The prefix of Holdfast's own headers. Up to the following count and size, they are exempt from a record's
-#: limits.
+#: The prefix of Holdfast's own headers, which are exempt from a record's limits up to this count and size.
 OWN = "holdfast-"
 MAX_OWN_HEADERS = 32
 MAX_OWN_BYTES = 16 << 10
@@ -32,8 +31,7 @@ DEAD_REPLAY = DEAD + "replay"
 #: Releases before 0.4 wrote this JSON object, which counts the `errors` and `headers` that did not fit.
 DEAD_CUT = DEAD + "cut"
 
-#: The headers of a redriven record say which group it is for, where it was first published, and how often it
-#: has been redriven.
+#: The headers of a redriven record name its group, its original, and the number of its redrives.
 REDRIVE = "holdfast-redrive-"
 REDRIVE_GROUP = REDRIVE + "group"
 REDRIVE_TOPIC = REDRIVE + "topic"

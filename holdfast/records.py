@@ -263,8 +263,7 @@ class BatchCutter:
 
     def __init__(self, batch: DecodedBatch) -> None:
         make, whole = records_pb2.Records, batch._records
-        #: The encoded columns of values and keys, each with the position at which every record's entry
-        #: begins.
+        #: The encoded columns of values and keys, each with the start of every record's entry.
         self._columns = [
             (make(values=batch.values).SerializeToString(), _starts(batch.values))
             if batch._column is None
@@ -356,8 +355,7 @@ def check_batch(
     _check_columns(records, count, column)
     if max_key_bytes is None:
         max_key_bytes = limits.max_key_bytes
-    # No entry is larger than the whole batch, so the entries are checked one by one only if the batch exceeds
-    # a limit.
+    # Entries are measured only if the whole batch exceeds a limit, because no entry can be larger.
     if size > max_key_bytes and records.keys:
         longest = max(map(len, records.keys[:]))
         if longest > max_key_bytes:
@@ -399,7 +397,7 @@ def _encode_times(timestamps_us: Sequence[int] | int | None, count: int) -> tupl
     if timestamps_us.count(base) == count:
         return base, None
     deltas = [time_us - base for time_us in timestamps_us]
-    # The difference of two valid times may not fit 64 bits. The sign of the base tells in which direction.
+    # If a difference of two times does not fit into 64 bits, the times are stored without a base.
     if (max(deltas) > _MAX_TIME) if base < 0 else (min(deltas) < _MIN_TIME):
         return 0, list(timestamps_us)
     return base, deltas
@@ -444,7 +442,7 @@ def _check_envelope(batch: records_pb2.RecordBatch, length: int) -> None:
     expected += 5 if batch.crc32c else 0
     if length == expected:
         return
-    # An encoder may write fields that have their default value.
+    # Allow for an encoder that also writes the fields that have their default value.
     defaults = (0 if batch.compression else 2) + (0 if batch.crc32c else 5)
     if length > expected + defaults or len(UnknownFieldSet(batch)):
         raise MalformedBatchError(f"a batch of {length} bytes where its fields take {expected}")

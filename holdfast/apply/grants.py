@@ -11,7 +11,6 @@ from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.common.identities import Action
 
-#: An identity with this grant is an administrator.
 ADMINISTER: tuple[Action, str] = ("manage", "*")
 
 

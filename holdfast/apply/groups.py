@@ -113,7 +113,7 @@ class Groups(Kind):
         if not spared:
             return ""
         if "patterns" in change.wanted:
-            change.reset.pop("exclude", None)  # A handler's exclusions belong to its patterns.
+            change.reset.pop("exclude", None)  # Exclusions are reset together with the patterns.
         return (
             f"the group goes on reading {', '.join(spared)}, which the file omits, because running workers "
             "may need those records; if the file is behind a deploy, bring it up to date"
@@ -153,7 +153,7 @@ class Groups(Kind):
         if definition.max_unacked in (None, unacked_limits(definition)[0]):
             del table["max_unacked"]  # The default depends on the other settings, so it is left out.
         if isinstance(definition.start, Cut):
-            del table["start"]  # A cut means nothing to another cluster.
+            del table["start"]  # A cut is valid only in its own cluster.
         return table | ({"implicit": True} if group.implicit or not group.definition else {})
 
 

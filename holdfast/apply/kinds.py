@@ -117,7 +117,7 @@ class _Schedules(Kind):
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         topics = [f"topic:{table['topic']}" for table in (change.before, change.after) if table]
-        # Without `consume`, the next run could not compare the schedule's record with the file.
+        # `consume` is needed too, so that the next run can read the schedule's record and compare it.
         return [(topic, action) for topic in topics for action in ("manage", "consume")]
 
     async def review(self, bus: Client, change: Change) -> list[str]:

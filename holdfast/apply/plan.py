@@ -146,7 +146,7 @@ async def _survey(
         return *await _read(bus, named), []
     unchecked = []
     with suppress(FailedPreconditionError):  # Brokers that lack this call have no grants either.
-        # The brokers would log a refused call, so the caller asks first.
+        # Check the permission first, because the brokers would log a refused call.
         if not (await bus.check_access("", *ADMINISTER)).allowed:
             unchecked = [each for each in ("quotas", "grants") if all(keys[0] != each for keys in named)]
     present, hidden = await _read(bus, None, skipped=unchecked)

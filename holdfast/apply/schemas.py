@@ -58,7 +58,7 @@ class Schemas(Kind):
                 return ""
             same = earlier
         if same is latest and (await self._set(bus, change, dry_run=True)).version > latest.version:
-            return ""  # Only the descriptions are new.
+            return ""  # Only descriptions differ, which needs no special case.
         if same is latest and "type" in change.wanted:
             change.wanted = {key: value for key, value in change.wanted.items() if key not in _SOURCES}
             return ""

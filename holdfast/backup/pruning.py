@@ -87,7 +87,7 @@ def _unneeded_log(catalog: Catalog, base: Point, kept: list[Point]) -> set[str]:
     spans = {
         name: (int(found[1]), int(found[2])) for name in catalog.names if (found := LOG_NAME.match(name))
     }
-    # The last file always stays: the next backup continues after it, and compares it with the broker's log.
+    # The last file always stays, because the next backup checks it against the log and continues after it.
     end = max((last for _, last in spans.values()), default=0)
     unneeded = {name for name, (_, last) in spans.items() if last <= base.index and last < end}
     segments = catalog.log()

@@ -31,7 +31,7 @@ _ERASURES = "erasures/"
 _MANY = 200
 #: After this many points without tables, the next backup copies the tables.
 _MAX_WITHOUT_TABLES = 200
-#: Points without tables are kept this far apart, in microseconds.
+#: Backup points without tables are kept only if they are at least this many microseconds apart.
 _APART_US = 3600 * 1_000_000
 
 _T = TypeVar("_T", bound=msgspec.Struct)
@@ -283,8 +283,7 @@ class Catalog:
         if self.discard(_name(known)):
             self.points.remove(known)
             return merged
-        # The earlier point could not be deleted. The new point names only its own files, or points would grow
-        # without a bound.
+        # The earlier point is undeletable. Not repeating its files keeps the size of points bounded.
         self.put(point)
         return point
 

@@ -90,7 +90,6 @@ class LogWriter:
     def __init__(self, target: Target, file_bytes: int = FILE_BYTES) -> None:
         self._target = target
         self._file_bytes = file_bytes
-        #: The files that have been written.
         self.segments: list[Segment] = []
         self._file: _Compressed | None = None
         self._facts = _Facts()
@@ -164,7 +163,6 @@ class TableWriter:
         self._target = target
         self._file_bytes = file_bytes
         self._file: _Compressed | None = None
-        #: The files that have been written.
         self.files: list[File] = []
 
     def add(self, data: bytes) -> None:

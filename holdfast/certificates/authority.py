@@ -22,9 +22,9 @@ AUTHORITY_DAYS = 3650
 DAYS = 365
 #: RFC 5280 limits a common name to this many characters, but `cryptography` counts bytes.
 MAX_NAME_BYTES = 64
-#: A machine whose clock is this far behind still accepts a new certificate.
+#: A new certificate is valid from this long ago, so that a machine with a slow clock accepts it.
 _CLOCKS_APART = timedelta(hours=1)
-#: Programs on a broker's own machine reach it by these names, and so do forwarded ports.
+#: Every broker's certificate has these names, which local programs and forwarded ports use.
 _OWN_MACHINE = ("localhost", "127.0.0.1", "::1")
 
 

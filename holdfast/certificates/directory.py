@@ -82,7 +82,7 @@ class CertificateDirectory:
                 staged.issue_broker(node_id, hosts, days=days)
             for identity in clients:
                 staged.issue_client(identity, days=days)
-            # The authority comes last, because a directory without it counts as unfinished.
+            # The authority is moved last, because a directory without it counts as unfinished.
             for name in (_BROKERS, _CLIENTS, _AUTHORITY):
                 files.move_folder(staged.path / name, path / name)
         finally:
@@ -215,7 +215,7 @@ class CertificateDirectory:
 
 
 def _end(authority: Authority, days: int) -> datetime:
-    # A certificate that outlives its authority would look valid, but no program would accept it.
+    # A certificate must not outlive its authority, because no program would accept it then.
     return min(datetime.now(UTC) + timedelta(days=days), authority.ends)
 
 

@@ -14,7 +14,7 @@ from holdfast.common.flushing import flush_file
 from holdfast.common.ownership import inherit_owner
 from holdfast.errors import FailedPreconditionError
 
-#: The secrets of cert-manager and Kubernetes use the same names.
+#: These file names match those in the secrets of cert-manager and Kubernetes.
 CA, CERT, KEY = "ca.crt", "tls.crt", "tls.key"
 _PUBLIC, _SECRET = 0o644, 0o600
 

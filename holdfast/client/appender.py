@@ -184,7 +184,7 @@ class Appender:
         for number in range(at, min(len(records), most)):
             record = records[number]
             size += len(record.value) + len(record.key or b"")
-            # Either all records of a request have idempotency keys, or none has.
+            # A request cannot mix records with and without idempotency keys.
             if (size > _REQUEST_BYTES and number > at) or bool(record.idempotency_key) != keyed:
                 return number
         return min(len(records), most)

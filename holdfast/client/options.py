@@ -35,8 +35,7 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.ping_timeout_ms", 10_000),
     ("grpc.http2.max_pings_without_data", 0),
-    # A broker is often back within milliseconds. gRPC's default backoff, from one second to two minutes, is
-    # meant for the internet.
+    # A broker is often back within milliseconds, so gRPC's default backoff (1 s to 2 min) is too slow.
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 500),
     # Despite its name this is the timeout of one attempt to connect. TCP, TLS and HTTP/2 need up to four

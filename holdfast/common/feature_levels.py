@@ -111,7 +111,7 @@ REVISIONS = Feature(7, "revisions of group definitions need")
 #: Leaders and followers tell each other which voters they do not reach.
 LINK_REPORTS = Feature(7, "reports of missing links need")
 STORED_TOPICS = Feature(7, "storing the topics of members needs")
-#: A leader's first entry holds a random id, by which two versions of one log are told apart.
+#: A leader's first entry holds a random id, which distinguishes two diverged versions of one log.
 LEADERSHIPS = Feature(7, "noticing old snapshots needs")
 
 #: A group stores which records a dead member held, and how many other records may run beside a suspect.

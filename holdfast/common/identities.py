@@ -7,13 +7,12 @@ from typing import Literal
 
 from holdfast.errors import InvalidArgumentError
 
-#: The actions that a grant can allow.
 Action = Literal["publish", "consume", "manage"]
 #: The identity of a caller without certificate and token.
 ANONYMOUS = "anonymous"
 MAX_LENGTH = 249
-#: Matches invisible characters other than the plain space, and characters that reorder text. They are listed,
-#: because brokers must agree, and ``str.isprintable`` differs between Python's releases.
+#: Matches invisible characters other than the space, and characters that reorder text. The list is explicit,
+#: because all brokers must agree and ``str.isprintable`` differs between Python versions.
 _UNSEEN = re.compile(
     r"[\x00-\x1f\x7f-\xa0\xad\u1680\u180e\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ud800-\udfff\ufeff\ufff9-\uffff]"
 )

@@ -12,7 +12,7 @@ from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.v1 import batch_views_pb2, records_pb2
 
-#: Only batches up to these limits are joined. In larger ones, the cost per batch hardly matters.
+#: Only batches up to these limits are joined. For larger batches, the fixed cost hardly matters.
 SMALL_BYTES, SMALL_RECORDS = 4_096, 16
 
 #: A small batch begins with its count (2 bytes) and its checksum (5 bytes), unless it is compressed.

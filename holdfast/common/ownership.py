@@ -37,7 +37,7 @@ def inherit_owner(
                 return descriptor
 
             folder = enter(top, os.O_DIRECTORY)
-            # From Python 3.12 on, a temporary folder has an absolute path even within a relative one.
+            # Both paths are made absolute, because from Python 3.12 on a temporary folder's path always is.
             for name in Path(os.path.abspath(path.parent)).relative_to(os.path.abspath(top)).parts:
                 folder = enter(name, os.O_DIRECTORY | os.O_NOFOLLOW, folder)
             owner = os.lstat(sibling, dir_fd=folder)

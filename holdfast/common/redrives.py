@@ -116,5 +116,5 @@ def _of_copy(topic: str, headers: Headers, name: str) -> bytes | None:
     found = dict(headers)
     if REDRIVE_TARGET in found and found[REDRIVE_TARGET] != topic.encode():
         return None
-    # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
+    # A dead letter is no copy, even though it keeps the headers of an earlier redrive.
     return None if DEAD_TOPIC in found else found.get(name)

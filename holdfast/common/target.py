@@ -57,5 +57,4 @@ class Target:
         return f"{host}:{int(port) + above}"
 
 
-#: This target has no address and no credentials.
 PLAIN = Target()

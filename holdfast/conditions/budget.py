@@ -20,13 +20,13 @@ from holdfast.conditions.values import EvaluationError
 
 _T = TypeVar("_T")
 
-#: All users of a budget together do this much work in one turn, which takes a few milliseconds.
+#: All users of a budget together may do this much work in one turn, which takes a few milliseconds.
 TURN_WORK = 15_000
 #: For each this many bytes of a value, every character of an expression costs one more unit of work.
 _BYTES_PER_WORK = 16 << 10
 #: The cost of raising an error and formatting its message.
 _ERROR_WORK = 30
-#: If an evaluation costs more than this, its decoded JSON is too large to keep for other expressions.
+#: The decoded JSON of a costlier evaluation is not cached, because it would take too much memory.
 _MAX_KEPT_WORK = 10 * TURN_WORK
 
 
@@ -102,7 +102,7 @@ class Evaluator:
         self.offset = 0
         self._budget = budget or Budget()
         self._latest: _LongEvaluation | None = None
-        #: The last long evaluation of each expression in each partition.
+        #: The last evaluation that needed several turns, for each expression and partition.
         self._long: dict[tuple[type, str, Hashable], _LongEvaluation] = {}
 
     def resume(self, budget: Budget) -> bool:
@@ -158,7 +158,7 @@ class Evaluator:
                 subject.forget_json()
 
     def _postpone(self, expression: Expression[_T], subject: Subject) -> UnfinishedError:
-        own = copy(subject)  # Routes share a subject, and each evaluation counts its own steps.
+        own = copy(subject)  # Routes share a subject, so copy it to count the steps separately.
         own.max_work = math.inf
         if self._budget.long_evaluations:
             own.forget_json()

@@ -58,7 +58,7 @@ def compile_tree(node: Node) -> Evaluate:
             function, inner = _UNARY[name], compile_tree(operand)
             return lambda subject: function(inner(subject))
         case Call("==", [operand, Constant(str(text))]):
-            # This is the most common condition, and Python compares with a string as CEL does.
+            # This common condition gets a fast path, because Python compares strings as CEL does.
             inner = compile_tree(operand)
             return lambda subject: inner(subject) == text
         case Call(name, [first, second]) if name in _COUNTED:

@@ -15,7 +15,7 @@ from holdfast.conditions.values import EvaluationError
 
 _T = TypeVar("_T")
 
-#: If a turn exceeds the budget by more than this, the next turn waits for about twice the excess work.
+#: If a turn exceeds its budget by more than this, the next turn is delayed by about twice the excess.
 _FREE_OVERDRAFT, _REST_PER_WORK_S = 2 * TURN_WORK, 0.5e-6
 _MAX_REST_S = 0.25
 
@@ -38,7 +38,7 @@ class Pacer(Budget):
         self.spent_turns = 0
         self._waiting: dict[asyncio.Event, None] = {}
         self._is_planned = False
-        #: All calls share this evaluator until one of them needs it for a long evaluation.
+        #: All calls share this evaluator, until one call takes it over for an evaluation of several turns.
         self._spare = Evaluator(self)
 
     def spend(self, work: int) -> None:

@@ -41,7 +41,7 @@ def evaluate(node: Node, subject: Subject) -> Pieces:
             arguments = []
             for operand in operands:
                 arguments.append((yield from evaluate(operand, subject)))
-            yield len(subject.value) >> 10  # The operator may compare long strings.
+            yield len(subject.value) >> 10  # Charge for long strings that the operator may compare.
             return (yield from _apply(name, arguments, subject))
         case _:
             return (yield from _at_once(node, subject))
@@ -96,7 +96,7 @@ def _is_in(item: Any, items: list[Any], subject: Subject) -> Pieces:
 
 
 def _equal(first: Any, second: Any, subject: Subject) -> Pieces:
-    # With recursion instead of a stack, each yield would pass through every level of the value.
+    # A stack replaces recursion, in which each yield would pass through every level of the value.
     stack: list[Iterator[tuple[Any, Any]]] = [iter([(first, second)])]
     while stack:
         for left, right in stack[-1]:

@@ -13,7 +13,7 @@ import msgspec
 
 from holdfast.conditions.values import EvaluationError, Timestamp
 
-#: One evaluation may take this many steps. A list in a record of 1 MiB has half as many items or fewer.
+#: One evaluation may take this many steps, which is twice the items of the longest list in a 1 MiB record.
 MAX_STEPS = 1_000_000
 
 #: Decoding JSON costs one unit of work for this many bytes, and one for each field of the outermost map.
@@ -121,7 +121,7 @@ class Subject:
         try:
             value = _decode_json(text)
         except (msgspec.DecodeError, ValueError):
-            # Python's json also writes NaN, Infinity and halves of surrogate pairs, which msgspec refuses.
+            # Fall back to Python's json for NaN, Infinity and unpaired surrogates, which msgspec refuses.
             work += max(work, len(text) // _NESTED_BYTES_PER_WORK) * _SLOW_DECODING
             return json.loads(text.decode())
         else:

@@ -24,7 +24,7 @@ _TRANSIENT = re.compile(
 )
 _NOT_IMPLEMENTED = re.compile(r"not ?(yet )?implemented", re.IGNORECASE)
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
-#: The library repeats an endpoint's password in its errors. A secret key may contain slashes.
+#: Matches the password in an endpoint's URL, which the library's errors quote. It may contain slashes.
 _PASSWORD = re.compile(r"(://[^/:\s]*:)\S+@")
 
 
@@ -79,13 +79,13 @@ class ObjectStore(Target):
         except StorageError as error:
             if error.retriable:
                 raise
-        # A store refuses a range that begins after the object's end, and has no error type for that.
+        # Read the whole object, because the store's error for a range beyond the end has no distinct type.
         return super().read_range(name, start, length)
 
     def write(self, name: str, data: bytes) -> None:
         with self._request("write", name):
-            # The parts of an interrupted multipart upload stay in the store, where no listing shows them,
-            # so neither retention nor an erase could delete their records.
+            # Multipart uploads are avoided, because the parts of an interrupted upload stay hidden in the
+            # store, where neither retention nor an erasure could delete their records.
             self._note_version(self._obstore.put(self._store, name, data, use_multipart=False)["version"])
 
     def create(self, name: str, data: bytes) -> bool:
@@ -114,7 +114,7 @@ class ObjectStore(Target):
     def sizes(self, folder: str = "") -> dict[str, int]:
         with self._request("list", folder):
             pages = self._obstore.list(self._store, folder or None)
-            # A folder that somebody created in a web console is an object without a name.
+            # Skip the nameless object that stands for a folder made in the store's web console.
             return {item["path"]: item["size"] for page in pages for item in page if item["path"]}
 
     def delete(self, name: str) -> None:

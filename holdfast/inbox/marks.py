@@ -36,7 +36,6 @@ from holdfast.text.places import format_place
 
 logger = logging.getLogger(__name__)
 
-#: The default name of the inbox's table.
 TABLE = "holdfast_inbox"
 #: Marks below the group's offset are kept this many seconds, in case a handled record is redriven later.
 KEEP = 86_400.0

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 from holdfast.database import tables
 
 _T = TypeVar("_T")
-#: Yields statements with their parameters, so that all drivers share one logic. It receives the value that a
-#: query selects, or the number of rows that any other statement changes.
+#: A generator that yields SQL statements with their parameters, so that all drivers share one logic. It is
+#: sent the value that a query selects, or the number of rows that another statement changes.
 Steps: TypeAlias = Generator[tuple[str, Mapping[str, Any]], Any, _T]
 
 #: The id of the advisory lock that is held while the table is created.

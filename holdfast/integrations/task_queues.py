@@ -35,7 +35,7 @@ _MAX_CANCELS = 4096
 #: These names, after the prefix, are reserved for the adapters' own topics, so no queue may use them.
 _RESERVED = re.compile(r"dead|bindings|exchange\..*")
 
-#: Both frameworks make many connection objects, which share one client. The client survives forks.
+#: One client for each set of options, because both frameworks make many connection objects.
 _clients: dict[tuple[str | None, str], SyncClient] = {}
 
 

@@ -26,7 +26,7 @@ class _Rule(NamedTuple):
     merge: Callable[[list[float]], float] = max
 
 
-#: The name of a reading is also the kind of its finding. A reading without a subject is about its broker.
+#: The rules by the name of a reading, which is also the kind of its finding.
 RULES = {
     "damaged_rows": _Rule(
         bool,

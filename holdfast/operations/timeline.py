@@ -12,7 +12,7 @@ from holdfast import Client, Cut
 from holdfast.errors import HoldfastError, InvalidArgumentError, PermissionDeniedError, UnknownTopicError
 from holdfast.text.sizes import counted
 
-#: A timeline has the latest records. Each topic has its own bound, so that a busy one hides no other.
+#: A timeline shows the latest records. Each topic has its own limit, so that a busy topic hides no other.
 MAX_PER_TOPIC, MAX_RECORDS = 20, 100
 MAX_SECONDS = 20.0
 _TOPICS_AT_ONCE = 8

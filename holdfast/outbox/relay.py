@@ -37,11 +37,10 @@ REPORT_EVERY = 30.0
 _STANDBY_POLL = 10.0
 #: Younger rows are not reported, so a healthy outbox does not overwrite the report of another of its name.
 _REPORTED_AGE = 30.0
-#: The relay takes at most this many rows at once.
 _MAX_BATCH = 4_000
 #: A round waits this many seconds for its topics. A slower topic continues during the next rounds.
 _ROUND_SECONDS = 0.05
-#: Slow topics may hold this many bytes of unsent rows. Beyond it, those rows are read from the table again.
+#: Slow topics may hold this many bytes of unsent rows. Further rows are dropped from memory and read again.
 _MAX_UNSENT_BYTES = 32 << 20
 
 
@@ -338,7 +337,7 @@ class Relay:
             del self._done[: len(done)]
             for row in failed:
                 del self._failed[row]
-            # Counting reads the whole table, so only the first failure is reported at once.
+            # Only the first failure is reported at once, because a report has to count the whole table.
             if failed and not any(each.set_aside for each in self._reported.values()):
                 self._report_at = 0.0
 

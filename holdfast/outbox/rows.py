@@ -31,8 +31,8 @@ TAKE_BYTES = 8 << 20
 
 #: The id of the advisory locks that let only one relay publish, and only one process create the table.
 _LOCK = 0x686F6C64
-#: If the caller sets the event time, ``created_us`` says nothing of the row's age. This header then has the
-#: time of ``put``, because another column would need a migration. The relay does not publish the header.
+#: If the caller sets the event time, ``created_us`` does not show the row's age. This header then holds the
+#: time of ``put``, because a new column would need a migration. The relay does not publish the header.
 _PUT_US = "holdfast-outbox-put-us"
 _HEADERS = msgspec.msgpack.Decoder(tuple[tuple[str, bytes], ...])
 
@@ -107,7 +107,6 @@ class Dialect(NamedTuple):
     create: str
     #: The SQL that takes the lock which lets only one relay publish. It is None if the database has none.
     lock: str | None = None
-    #: The SQL that releases the relay's lock.
     unlock: str | None = None
     #: The SQL expression for a row's token in lower-case hexadecimal digits.
     hex_token: str = "lower(hex(token))"

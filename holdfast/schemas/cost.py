@@ -16,7 +16,7 @@ from holdfast.schemas.patterns import PatternCost, pattern_cost
 
 #: A value that would take more steps counts as invalid, because checking it would stall the broker.
 MAX_STEPS = 1_400_000
-#: These limits count a definition again for each reference to it.
+#: The limits of a schema's size. A definition counts once for each reference to it.
 MAX_SUBSCHEMAS = 5_000
 MAX_DEPTH = 64
 #: These limits apply to all distinct patterns of a schema together.

@@ -24,7 +24,7 @@ SUFFIXES = (".json", ".yaml", ".yml")
 
 _DRAFT_7 = "http://json-schema.org/draft-07/schema#"
 _DRAFT = re.compile(r"https?://json-schema\.org/(?:draft[-/](0[467]|2019-09|2020-12)/)?schema#?")
-#: Some drafts ignore these keywords.
+#: These keywords mean something else after a change of draft, because some drafts ignore them.
 _NOT_IN_ALL_DRAFTS = frozenset({
     "prefixItems", "additionalItems", "unevaluatedItems", "minContains", "maxContains",
     "dependencies", "dependentRequired", "dependentSchemas", "unevaluatedProperties",
@@ -136,7 +136,7 @@ def _prepare(document: dict[str, Any], uri: str, default_draft: str) -> str:
         for flag, bound in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
             if isinstance(schema.get(flag), bool) and schema.pop(flag) and bound in schema:
                 schema[flag] = schema.pop(bound)
-    # A relative reference means a neighbouring file, unless it may mean a part that has an $id.
+    # A relative reference names a neighbouring file, unless the document has parts with their own $id.
     if all(
         str(each.get("$id", "#")).startswith("#") for each in subschemas(document) if each is not document
     ):

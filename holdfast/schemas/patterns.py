@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from holdfast.schemas.scalars import DECIMAL_OR_NAN
 
-#: All combinations of so many partial matches fit into the table.
+#: The matcher's table can hold all combinations of this many partial matches, so they cost nothing.
 _FREE_MATCHES = 12
 _MAX_MATCHES = 1_000_000
 #: A Unicode class, such as all letters, compiles to about the size of this many plain characters.
@@ -50,5 +50,5 @@ def pattern_cost(pattern: str) -> PatternCost:
             last = _UNICODE_CLASS if "\\p" in text.lower() else 1
             groups[-1] += last
     size = sum(groups)
-    reads_all &= pattern != DECIMAL_OR_NAN  # The first characters decide between its alternatives.
+    reads_all &= pattern != DECIMAL_OR_NAN  # This pattern fails or succeeds within its first characters.
     return PatternCost(size, size if reads_all and size > _FREE_MATCHES else 0)

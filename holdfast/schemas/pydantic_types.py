@@ -65,7 +65,7 @@ class _Generator(SchemaPerModel):
 
     def generate_inner(self, schema: Any) -> Any:
         if is_users_serializer(serializer := schema.get("serialization", {})):
-            # The metadata of a field holds rules for its type, and not for what its serializer returns.
+            # A field's metadata is dropped, because it describes the type and not the serializer's output.
             outer = {"ref", "metadata"} if "ref" in schema else set()
             bare = {key: schema[key] for key in schema.keys() - outer - {"serialization"}}
             schema = (
@@ -102,7 +102,7 @@ class _Generator(SchemaPerModel):
         return field["schema"]["type"] != "default" and super().field_is_required(field, total)
 
     def computed_field_schema(self, schema: Any) -> Any:
-        # Nothing validates what a property returns, and no reader uses it.
+        # A computed field gets no rules, because nothing validates it and no reader uses it.
         return {scalars.COMPUTED: True}
 
     def tagged_union_schema(self, schema: Any) -> Any:

@@ -77,7 +77,7 @@ def _generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
 
 def _loosen(document: Any, schema: dict[str, Any]) -> None:
     """Take out the rules that mean more in JSON Schema than in the type."""
-    schema.pop("uniqueItems", None)  # A set reads a list with duplicates.
+    schema.pop("uniqueItems", None)  # A Python set accepts a list with duplicates.
     leave_unchecked(schema, "contentEncoding")
     if (name := schema.get("format", "")).startswith("uuid") and name != "uuid":
         schema |= {"format": "uuid", RULES: {"version": name}}
@@ -85,7 +85,7 @@ def _loosen(document: Any, schema: dict[str, Any]) -> None:
         # The length limits apply to the decoded bytes or the original URL, and not to the JSON text.
         leave_unchecked(schema, "format", "minLength", "maxLength")
     if schema.get("type") == "number":
-        leave_unchecked(schema, "multipleOf")  # The libraries allow for rounding.
+        leave_unchecked(schema, "multipleOf")  # The libraries tolerate rounding errors here.
     if "pattern" in schema.get(RULES, ()) and "pattern" in schema:
         try:
             jsonschema_rs.validator_for({"pattern": schema["pattern"]}, **OPTIONS)

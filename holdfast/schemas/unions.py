@@ -46,7 +46,7 @@ def replace_unions(document: Any) -> None:
     To explain a union, the library collects all errors of all members. Under conditions, it stops at the
     first error of the one member that the value's type and tag choose.
     """
-    # Only the parts that the root reaches are known to be bounded and free of cycles.
+    # Visit only the parts that the root refers to, because only those are known to be free of cycles.
     reached, waiting = {}, [document]
     while waiting:
         if isinstance(schema := waiting.pop(), dict) and id(schema) not in reached:

@@ -44,7 +44,7 @@ _FORMATS: dict[str, Any] = {
 }
 _PATTERN_NAMES = {pattern: name for (name, _), pattern in COMBINED.items()}
 _PATTERN_NAMES |= {DECIMAL: "decimal", DECIMAL_OR_NAN: "decimal"}
-#: Without these options, the library fetches URLs, reads files, and backtracks in patterns.
+#: These options keep the library from fetching URLs, reading files, and backtracking in patterns.
 OPTIONS: dict[str, Any] = {
     "offline": True,
     "pattern_options": jsonschema_rs.RegexOptions(size_limit=4 << 20),

@@ -7,7 +7,6 @@ from holdfast.settings import losses, units
 from holdfast.settings.setting import Setting
 
 _DAY = 86_400
-#: The default and the maximum of ``max_unacked``.
 DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
 #: The default and the maximum for a group with tenants or a filter, which has to read far ahead.
 MAX_UNACKED_FAR = 1_000_000

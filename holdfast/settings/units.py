@@ -147,7 +147,7 @@ class Milliseconds(Count):
     is_amount = True
 
     def parse(self, text: str) -> Any:
-        # A fraction is rounded up, because 0 has a special meaning.
+        # A fraction is rounded up, because rounding down could give 0, which has a special meaning.
         return -(-parse_duration_us(text) // 1_000)
 
     def format(self, value: Any) -> Any:

@@ -94,7 +94,7 @@ _LEAST = 1e-6
 class _Running:
     """Holds a handler that runs as a member of its group."""
 
-    #: The runner of the live records, and then that of the named replay which it joined last.
+    #: The runner of the live records, followed by the runner of the named replay that it joined last.
     runners: list[LocalRunner]
     task: asyncio.Task[BaseException | None]
 
@@ -169,7 +169,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             self._client, self._broker, self._include_handlers, self._stop_all, self._living_runners
         )
         self._scope, self._state = self._client._host.starter.scope, state
-        #: It is None until the lifespan has opened.
+        #: The exit stack of the lifespan. It is None until the lifespan has opened.
         self._lifespan: AsyncExitStack | None = None
         self._numbers = count(1)
         self._open: bool | None = None
@@ -246,7 +246,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             await cancel(self._relays)
             await asyncio.gather(*[each.task for each in self._running.values()], return_exceptions=True)
             if self._client.lifespan is not None:
-                # A web application has closed the client by now, and the lifespan may still need it.
+                # A web application has closed the client by now. Reopen it, as the lifespan may need it.
                 await self._client.start()
 
     def wrap(self, app: Callable[..., Awaitable[None]]) -> Callable[[Any, Any, Any], Awaitable[None]]:
@@ -481,7 +481,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             )
         if self._open is None:
             await self._connect()
-        # A transaction is sent at once, whereas the client's batches linger in real time.
+        # A transaction is used because it is sent at once, whereas batches linger in real time.
         async with self.transaction() as transaction:
             transaction.publish(
                 topic,

@@ -119,7 +119,7 @@ class LocalEngine:
             peers=(),
             accepting_writes=True,
             pending_proposals=0,
-            # Without a time for the rise, calls would wait in real time for a higher level.
+            # The level gets a time to rise, or calls would wait in real time for a higher level.
             level=LevelStatus(level, LATEST, rises_at_us=self.stamp_us() if level < LATEST else 0),
         )
 

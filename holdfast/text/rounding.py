@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from holdfast.text.durations import human_duration
 
-#: Each row has the seconds from which a unit is used, the unit's seconds, and its name.
+#: Each row has the smallest duration that uses a unit, the unit's length in seconds, and its name.
 _UNITS = ((172_800, 86_400, "days"), (7_200, 3_600, "h"), (120, 60, "min"), (1, 1, "s"))
 _FINE_UNITS = ((120, 60, "min"), (10, 1, "s"))
 

@@ -47,14 +47,14 @@ def create_app(settings: Settings, connect: Connect | None = None) -> FastAPI:
         finally:
             await clients.close()
 
-    # FastAPI's pages of documentation load scripts from other hosts.
+    # FastAPI's documentation pages are turned off, because they load scripts from other hosts.
     app = _Console(
         title="Holdfast",
         version=version("holdfast"),
         lifespan=lifespan,
         docs_url=None,
         redoc_url=None,
-        # curl takes a redirect for success, although nothing was published.
+        # There are no redirects, because curl reports one as success, although nothing was published.
         redirect_slashes=False,
         generate_unique_id_function=lambda route: route.name,
     )

@@ -118,7 +118,7 @@ def _headers_of(error: HoldfastError) -> dict[str, str]:
 
 
 def _allowed_methods(request: Request) -> list[str]:
-    # Starlette names only the methods of the first route with this path.
+    # All routes are searched, because Starlette names only the methods of the first route with this path.
     return [
         method
         for method in ("GET", "HEAD", "POST", "DELETE")

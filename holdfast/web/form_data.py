@@ -13,7 +13,7 @@ from holdfast.web.refusals import check_limit
 #: The limit is twice that of a record by default. It is needed because showing a form multiplies its size.
 MAX_FORM_BYTES = 2 << 20
 _MAX_FIELDS = 100
-#: Unquoting takes many times the memory of its input, so it works on pieces that split no escape.
+#: Unquoting takes many times the memory of its input, so it works on pieces, cut between escapes.
 _PIECE = re.compile(rb".{1,65536}[^%]{0,2}", re.DOTALL)
 
 

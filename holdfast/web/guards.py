@@ -25,7 +25,7 @@ _SECURITY_HEADERS = [
     ),
     (b"x-content-type-options", b"nosniff"),
     (b"x-frame-options", b"DENY"),
-    # With `no-referrer`, browsers send `Origin: null` with the console's own forms.
+    # `no-referrer` would make browsers send `Origin: null` with the console's own forms.
     (b"referrer-policy", b"same-origin"),
     (b"cross-origin-opener-policy", b"same-origin"),
     (b"cross-origin-resource-policy", b"same-origin"),
@@ -63,7 +63,7 @@ class SameOrigin:
         self._allowed = {_host_name(host) for host in settings.allowed_hosts} - {""}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        # Load balancers probe under any name, and the answer reveals nothing.
+        # /healthz is exempt, because load balancers probe under any host name and it reveals nothing.
         error = self._check(scope) if scope["type"] == "http" and scope["path"] != "/healthz" else None
         await (self._app if error is None else error_response(error))(scope, receive, send)
 

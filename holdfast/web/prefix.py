@@ -17,7 +17,7 @@ logger = logging.getLogger("holdfast.web")
 
 #: None of these characters needs escaping in a page or a cookie, and none can lead to another site.
 _PREFIX = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*")
-#: Users' text cannot match, because templates escape its quotes.
+#: Matches the attributes that hold the console's URLs. Users' text cannot match: its quotes are escaped.
 _BEFORE_OWN_ADDRESS = re.compile(r'\s(?:href|src|action|formaction|data-load|data-follows)="(?=/)')
 
 _current = ContextVar("path_prefix", default="")

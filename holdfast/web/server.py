@@ -88,6 +88,6 @@ class Server(uvicorn.Server):
             self._on_ready()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        # uvicorn waits for all responses to end, which event streams never do by themselves.
+        # End the event streams first, because uvicorn waits for all responses to end.
         self._app.state.stopping.set()
         await super().shutdown(sockets)

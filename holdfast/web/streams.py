@@ -15,7 +15,7 @@ from holdfast.errors import HoldfastError, UnauthenticatedError
 from holdfast.web.errors import describe
 from holdfast.web.visitors import wait_for_sign_out
 
-#: Proxies close connections that are silent for about a minute.
+#: A keepalive is sent this often, because proxies close connections that are silent for about a minute.
 _KEEPALIVE_SECONDS = 15.0
 
 

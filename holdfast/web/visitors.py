@@ -121,6 +121,6 @@ def _session_id(request: Request) -> str:
 
 
 def _cookie_name(request: Request) -> str:
-    # Browsers share cookies between the ports of a host, where the consoles of two clusters may listen.
+    # The name includes the port, because browsers share cookies between consoles on the same host.
     port = request.headers.get("host", "").rpartition(":")[2]
     return f"holdfast_session_{port}" if port.isdecimal() else "holdfast_session"

@@ -59,7 +59,7 @@ class SyncTable(RowsView[_V]):
             return self._table.changes()
 
         changes = self._inner.run(begin())
-        # Unlike a generator, this iterator can go on after a value that does not decode.
+        # A generator would end at a value that fails to decode, whereas this iterator can continue.
         return TimedIterator(lambda limit: iter(lambda: self._inner.run(limit.next_of(changes)), None))
 
     def __repr__(self) -> str:

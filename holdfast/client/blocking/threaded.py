@@ -26,7 +26,7 @@ _Sent = tuple[tuple[Any, ...], dict[str, Any], Context]
 
 #: At most this many records may wait for the event loop's thread before ``send`` blocks.
 _HANDED = 1000
-#: Records that found the buffer full are offered again at this interval.
+#: Records that did not fit into the buffer are retried at this interval.
 _RETRY_SECONDS = 0.1
 
 #: The timeout in seconds of a step that needs no broker.
@@ -58,7 +58,7 @@ class ThreadedClient:
         self._opening_locks: dict[bool, threading.RLock] = {}
         self._open_error: HoldfastError | None = None
         self._handed: deque[_Sent] = deque()
-        #: Records that found the client's buffer full, by topic. Only the loop's thread changes them.
+        #: The records that did not fit into the buffer, by topic. Only the loop's thread changes them.
         self._blocked: dict[str, deque[_Sent]] = {}
         self._handing = False
         self._lock = threading.Lock()

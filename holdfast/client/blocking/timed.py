@@ -10,7 +10,7 @@ from holdfast.client.model.times import Duration, to_wait
 
 _T_co = TypeVar("_T_co", covariant=True)
 
-#: An iterator yields this when its time limit has passed, because an exception would end a generator.
+#: An iterator yields this marker when its time limit has passed, because raising would end a generator.
 TIMED_OUT: Any = object()
 
 

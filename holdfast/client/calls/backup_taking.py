@@ -62,9 +62,9 @@ class Taking:
         self._full = full
         self._report = report
         self._received = 0
-        #: Files that no point names yet, in order.
+        #: The log files that no point refers to yet, in order.
         self._added: list[Segment] = []
-        #: Files that no point names and that are damaged.
+        #: The damaged files that no point refers to.
         self._damaged: list[str] = []
         #: This backup holds the target's lock, so no other backup can run at the same time.
         self._alone = False

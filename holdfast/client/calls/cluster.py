@@ -225,7 +225,7 @@ class ClusterCalls(Calls):
                 view = await survey.status()
         except UnavailableError:
             return None
-        # A client without discovery may reach followers only.
+        # A client without discovery may reach only followers, so a follower's status is the fallback.
         return view.leader or view.level
 
     async def _add(self, brokers: list[cluster_pb2.NewBroker], timeout: Duration | None) -> None:
@@ -238,7 +238,7 @@ class ClusterCalls(Calls):
             except BrokerExistsError as error:
                 if not tries.uncertain:
                     raise
-                # An earlier attempt has added that broker, and perhaps not the others.
+                # An earlier attempt has added this broker, so retry with the remaining brokers.
                 exists = error.metadata.get("node", brokers[0].node_id)
                 brokers = [broker for broker in brokers if broker.node_id != exists]
                 if brokers:

@@ -24,7 +24,7 @@ from holdfast.common.worker_states import WorkerStatus
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
-#: Brokers accept no higher concurrency.
+#: Brokers accept no higher concurrency than this.
 _MAX_CONCURRENCY = 10_000
 #: A longer call timeout is capped at this value, so that it fits into the message.
 _MAX_CALL_SECONDS = 1e9

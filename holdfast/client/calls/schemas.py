@@ -180,7 +180,7 @@ class SchemaCalls(Calls):
             schema = from_schema_info(topic, info).document if info.HasField("schema") else None
         if decode is None and inspect.isroutine(schema):
             decode = schema
-        # Replays and handlers pass deletions to the user's function, so the check does too.
+        # A user's decoder also gets deletions here, as it does in replays and handlers.
         decodes_deletions = decode is not None
         if decode is None and isinstance(schema, dict | bool):
             decode = _validating(schema)

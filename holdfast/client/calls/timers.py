@@ -108,7 +108,7 @@ class TimerCalls(Calls):
         while True:
             request.limit = 0 if limit is None else limit - len(found)
             page = await self._connected.call(Delays.ListDelayed, request, timeout)
-            # Brokers of release 0.4 ignore the name and the key.
+            # The results are filtered here too, because brokers of release 0.4 ignore the name and the key.
             found += [
                 delayed_of(topic, each.name, each.due_at_us, each.record, each.cursor)
                 for each in page.records

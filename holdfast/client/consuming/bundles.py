@@ -27,7 +27,7 @@ class Bundler:
     def __init__(self) -> None:
         self._ready: list[Batch | Callable[[], object]] = []
         self._records = self._bytes = 0
-        #: The base offset of the decoded batch that was counted last, by topic and partition.
+        #: The base offset of the last batch whose size was counted, by topic and partition.
         self._counted: dict[tuple[str, int], int] = {}
         self._wanted, self._arrived = asyncio.Event(), asyncio.Event()
 
@@ -61,7 +61,7 @@ class Bundler:
         async def fetch(polls: AsyncGenerator[list[Batch], None]) -> Iterable[Any] | None:
             if bundle := await anext(polls, None):
                 return unpack(bundle)
-            del polls  # A kept traceback of a cancelled wait must not keep the replay running.
+            del polls  # Otherwise the traceback of a cancelled wait would keep the replay running.
             if bundle is not None:
                 await self._arrived.wait()
             return bundle

@@ -15,16 +15,16 @@ class Credits:
 
     #: The maximum number of delivered records that are not settled.
     max_in_flight: int
-    #: The limit in bytes. It is 0 if there is none, or if the application queues records itself.
+    #: The prefetch limit in bytes. It is 0 if there is none, or if the application queues records itself.
     max_bytes: int = 0
     #: The number of records that may still be taken after ``resume(limit)``. None means no limit.
     limit: int | None = None
     paused: bool = False
-    #: An open circuit breaker is the reason for the pause.
+    #: Delivery is paused because the handler's circuit breaker is open.
     breaker: bool = False
     #: The client is about to replace this connection, so it asks for no more records and tells the broker.
     closing: bool = False
-    #: The broker may send this many records before it is granted more.
+    #: The remaining credits: the broker may send this many more records.
     granted: int = 0
     paused_there: bool = False
     #: The bytes received since the member last told the broker that the application has taken all records.

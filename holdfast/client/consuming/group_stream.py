@@ -37,7 +37,7 @@ _AFTER_A_BUG_SECONDS = 1.0
 _PREPARE_SECONDS = 5.0
 #: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
-#: Spare credits are collected for this long, because each grant costs a message and a small delivery.
+#: Credits are collected for this long before they are sent, because each grant causes a small delivery.
 _LATER_SECONDS = 0.05
 
 
@@ -135,7 +135,7 @@ class GroupStream(Link):
 
     def _plan(self) -> None:
         if (until := self.core.collects_until(self.loop.time())) is not None:
-            # Clear the flag, so that a later nack, which must not wait, plans its own flush.
+            # Clear the flag, so that a later nack, which must not wait, schedules its own flush.
             self.flush_planned = False
             self._flush_alarm.ring_by(until)
         elif linger := self.core.linger():
@@ -164,7 +164,7 @@ class GroupStream(Link):
         core = self.core
         for number, request in enumerate(core.requests(self.loop.time())):
             if not number and request.HasField("settle"):
-                self._flush_alarm.cancel()  # The collected acks leave now.
+                self._flush_alarm.cancel()  # This request carries the collected acks.
             await self._send(call, request)
         if core.records.settles.due and core.collects_until(self.loop.time()) is None:
             self._flush.set()
@@ -197,8 +197,7 @@ class GroupStream(Link):
                 backoff.reset()
                 self._flush.set()
             elif kind == "delivery" and not self.core.credits.granted:
-                # Yield, so that credits are sent before the next read. Reading first would delay them by 5%
-                # of a round trip.
+                # Send credits before the next read, which would delay them by 5% of a round trip.
                 await asyncio.sleep(0)  # This lets the application run.
                 await asyncio.sleep(0)  # This lets the writing task run.
 

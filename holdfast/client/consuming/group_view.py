@@ -21,7 +21,7 @@ class GroupView:
     is_ordered_by_key: bool = False
     selects_copies: bool = False
     heartbeat_s: float = 1.0
-    #: The group's limit on a lease's age. With 0, no record is ever overdue.
+    #: The group's limit on the age of a lease. With 0, there is no limit.
     max_lease_ms: int = 0
     #: The broker allows the member to collect acks for this many seconds after its last Settle.
     ack_interval: float = 0.0

@@ -69,7 +69,6 @@ class InFlightRecords:
         #: The partitions that are assigned on this connection, by alias.
         self.aliases: dict[int, PartitionState] = {}
         self.settles = Settles()
-        #: The number of open records.
         self.open = 0
         #: The numbers of three deliveries: the latest one, the last one before a restore, and the last one
         #: before this connection's assignment changed, which may have been a seek.
@@ -179,7 +178,7 @@ class InFlightRecords:
         """
         first = min(partition.failed)
         if offsets[0] > first:
-            # The release causes a redelivery even if the broker considers this delivery valid.
+            # Release the records, so that the broker delivers them again in any case.
             partition.failed[offsets[0]] = self.settles.nack(partition, ticket, offsets[0], RELEASE)
             return True
         if offsets[-1] >= first:
@@ -466,7 +465,7 @@ class InFlightRecords:
             if (partition := self.partitions[partition_id]).alias in aliases:
                 count += len(offsets)
                 for offset in offsets:
-                    if offset in partition.records:  # In an ordered partition, one release voids the rest.
+                    if offset in partition.records:  # An earlier release may have dropped this record.
                         self._nack(partition, self._remove(partition, offset).ticket, offset, RELEASE)
         return count
 

@@ -71,7 +71,7 @@ def fails_after_cancellation(
 
     @wraps(function)
     def start(*args: _P.args, **kwargs: _P.kwargs) -> AsyncGenerator[_T, None]:
-        # A generator would read its arguments only at its first item.
+        # Copy the arguments now, because a generator would read them only at its first item.
         named = {name: snapshot(value) for name, value in kwargs.items()}
         source, cancelled = cast(Any, function)(*map(snapshot, args), **named), False
 

@@ -60,8 +60,7 @@ class LeaseClock:
             self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
             if is_probe:
                 if now - self._last_gap_us < MAX_TRUST_SECONDS * 1e6:
-                    # Tolerate gaps for a while. Otherwise a program that often blocks its event loop could
-                    # never begin a record.
+                    # Tolerate gaps briefly, or a program that often blocks would never begin a record.
                     self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
                 self._last_gap_us = now
 

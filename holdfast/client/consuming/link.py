@@ -77,7 +77,7 @@ class Link(ABC):
         self.dropped: HistoryChangedError | None = None
         self.failure: HoldfastError | None = None
         self.closed = False
-        #: ``flush_soon`` was called, and need not be called again.
+        #: A flush is already scheduled, so ``flush_soon`` need not be called again.
         self.flush_planned = False
         self._arrived, self._progress = asyncio.Event(), asyncio.Event()
         self._on_signal = {
@@ -165,7 +165,7 @@ class Link(ABC):
     async def more(self) -> bool:
         """Wait until records may have arrived; return False if the member is closed."""
         if self.closed or self.failure is not None:
-            # Without this yield, a program that asks in a loop would block all tasks, even its shutdown.
+            # Yield, or a program that polls in a loop would block all tasks, even its own shutdown.
             await asyncio.sleep(0)
         if self.failure is not None:
             raise self.failure

@@ -53,7 +53,7 @@ class Phase(IntEnum):
     """Says how far a member has come in closing."""
 
     ACTIVE = auto()
-    #: The member gives new deliveries back, and waits until its outcomes are durable.
+    #: The member releases new deliveries, and waits until its outcomes are durable.
     ENDING = auto()
     WAITS_TO_LEAVE = auto()
     LEAVING = auto()
@@ -110,7 +110,7 @@ class MemberCore:
         count: Callable[[str, int], None] | None = None,
     ) -> None:
         self.hello = hello
-        #: After a refused join and until the welcome, the member asks for this definition.
+        #: The definition that the member joins with after a refused join. The broker's Welcome clears it.
         self.asks_for: bus_pb2.GroupDefinition | None = None
         self._subscription: object = None
         self._count = count
@@ -479,7 +479,7 @@ class MemberCore:
         self.view.committed, self.view.starts = {}, {}
         for start in (self.hello.initial, self.hello.definition.start):
             if start.WhichOneof("position") == "latest":
-                # The backup may lack the group, and "latest" would skip the records published since the join.
+                # Start at the time of the join: if the backup lacks the group, "latest" would skip records.
                 start.time_us = self._joined_us
         self.decisions += events.Assigned(0, {}), Signal.PROGRESS
 
@@ -581,7 +581,7 @@ class MemberCore:
             partition_id = ("", 0) if partition is None else partition.id
             parts.append((partition_id, sparse.slot, from_sparse(partition_id, sparse, data, source)))
         if self.hello.key_runs and not records.in_order:
-            parts.sort(key=lambda part: part[0])  # Brokers assume this order to find a crash's suspects.
+            parts.sort(key=lambda part: part[0])  # Brokers expect this order when they blame a crash.
         for _, alias, delivered in parts:
             self._enqueue(alias, waiting, begun, delivered)
         if self.phase > Phase.ACTIVE:

@@ -91,7 +91,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
                 yield batch
         for each in response.rest.progress:
             if (each.topic, each.partition) not in self._progress:
-                # The progress counts only the records that existed at the time of the call.
+                # This partition is new since the call, so it must not count towards the progress.
                 each.log_end_offset = 0
             self._move(self._progress.setdefault((each.topic, each.partition), each), each.next_offset)
 

@@ -19,7 +19,6 @@ from enum import Enum, auto
 
 from holdfast.client.model.verdict import ACK, Verdict
 
-#: The topic and the number of a partition.
 PartitionId = tuple[str, int]
 
 
@@ -36,7 +35,7 @@ class State(Enum):
     DECIDED = auto()
     #: An earlier record of an ordered partition failed while this one was claimed.
     DROPPED = auto()
-    #: A plain subscriber works on the record, and the new connection will deliver it again.
+    #: A plain subscriber still works on the record, which the new connection will deliver again.
     UNCLAIMED = auto()
     #: The record was handled, but its lease ended before the broker accepted the ack.
     LATE = auto()
@@ -48,7 +47,7 @@ class Validity(Enum):
     VALID = auto()
     #: A seek has ended the lease. A later leader would not know of the seek, so it must not get an ack.
     BEFORE_SEEK = auto()
-    #: The record has its outcome, or was taken from this member.
+    #: The record already has an outcome, or was taken from this member.
     OVER = auto()
     #: The record was delivered again.
     SUPERSEDED = auto()
@@ -85,7 +84,7 @@ class Hold:
 
     state: State
     ticket: Ticket
-    #: An outcome counts if its delivery has this number or a later one.
+    #: The first delivery whose outcome still counts for this record.
     since: int
     #: The outcome of a record that is DECIDED.
     verdict: Verdict = ACK

@@ -36,8 +36,8 @@ logger = logging.getLogger(__name__)
 
 #: A replay that does not follow is never idle, so a silence of this length means that its broker has failed.
 _SILENCE_SECONDS = 5.0
-#: A replay that follows checks for a new history after this long without a message. Its broker may be left
-#: over from the old history, and would stay silent for ever.
+#: A replay that follows checks for a restore after this long without a message. Its broker may be left over
+#: from before the restore, and would then stay silent forever.
 _IDLE_SECONDS = 10.0
 #: A replay that follows checks for an election this often. After one, its broker has this long to answer.
 _ELECTION_SECONDS = 1.0
@@ -210,7 +210,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         connection.answered(endpoint)
         if not self._begun:
             if not connection.history.id:
-                # The client connected before the cluster was founded.
+                # The client connected before the cluster was founded, so it learns the history only now.
                 await connection.verify(endpoint)
             self._begin(response, endpoint.address)
             self._begun = True
@@ -245,7 +245,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         if type(error) is not UnavailableError:
             self._broker_error = error
         if await _wait_for_busy_caller() or attempt.answered:
-            # The timeout counts neither the silence of a quiet topic nor the time of a slow caller.
+            # Restart the timeout, so that a quiet topic or a slow caller does not use it up.
             self._extend_deadline()
         delay = backoff.after(error)
         self._connection.near.failed(attempt.endpoint)

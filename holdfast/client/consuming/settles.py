@@ -130,8 +130,8 @@ class Settles:
             settle.acks.add(slot=alias)
         if reports or nacks or extensions or empty or even_empty:
             found.append(self._numbered(settle, reports, nacks))
-        # Releases get their own Settle, which needs no write and is answered at once. With acks in the same
-        # Settle, the released records could be redelivered before the answer arrives.
+        # Releases get their own Settle, which the broker answers at once. If it had to store acks first, it
+        # could deliver the released records again before its answer arrives.
         releases, self._releases = self._releases[:MAX_NACKS], self._releases[MAX_NACKS:]
         if releases:
             found.append(self._numbered(bus_pb2.Settle(), [], releases))

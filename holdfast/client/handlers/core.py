@@ -103,7 +103,7 @@ class RunnerCore:
         self._choose, self._skips, self._holds = choose, skips, holds
         self._options = options
         self._live = self.beside = live
-        #: The next batch could begin, but waits to be filled.
+        #: The next batch could begin, but waits for more records.
         self._lingers = False
         #: While this is set, no call begins. ``leases_confirmed`` clears it.
         self.awaits_leases = False
@@ -116,9 +116,9 @@ class RunnerCore:
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
-        #: The prefetch has grown, so surplus records may have to be given back if the handler slows down.
+        #: The prefetch has grown, so surplus records may have to be released if the handler slows down.
         self._may_have_surplus = False
-        #: At-most-once records cannot be given back, so waiting records are always handled.
+        #: Waiting records are always handled, because at-most-once records cannot be released.
         self._keeps = options.settled_before
         self._flow_control = FlowControl(options.breaker)
         self._verdicts = Verdicts(options)
@@ -461,7 +461,7 @@ class RunnerCore:
         return taken + len(self.beside.calls) - len(self.beside.commit_seconds) < self._options.concurrency
 
     def _next_batch(self, size: int, now: float) -> list[Job]:
-        # A batch waits to be filled only while more records can arrive. A trial record runs alone.
+        # A batch waits for more records only while more can arrive. A breaker's trial record never waits.
         flows = self._phase is _RUNNING and self._flow_control.flows and self.room > 0
         return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 

@@ -22,7 +22,7 @@ class FlowControl:
 
     def __init__(self, breaker: Breaker | None) -> None:
         self._circuit = None if breaker is None else Circuit(breaker)
-        #: The call on trial while the breaker is half-open.
+        #: The trial call that decides whether a half-open breaker closes.
         self._trial: Call | None = None
         #: The number of records that brokers may send: 0, 1, or None for as many as fit.
         self._limit: int | None = None

@@ -229,7 +229,7 @@ class GroupSetup:
                 await self._make_dead_letter_topic(options)
             if any([await _is_missing(connection, topic) for topic in new]):
                 continue
-            # Skip a peer that reads the wrong end of a repartitioning. Its own join reports that.
+            # Skip a handler that reads the wrong topic of a repartitioning. Its own join reports that.
             if not (new and has.ByteSize() and await self._wrong_end(connection, wanted)):
                 ready.append(wanted)
         return combined([*ready, self._wanted])
@@ -245,7 +245,7 @@ class GroupSetup:
                 # Join with all peers' topics, because adding topics later would need `manage`.
                 await self._join_once(whole)
         except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
-            # Let the join create the group: it needs no `manage`, checks less, and reports other errors.
+            # Let the join create the group instead, because a join needs no `manage` grant.
             self.creates_by_joining = True
         except GroupConflictError:
             # Somebody else has created the group since it was read.

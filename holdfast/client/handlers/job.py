@@ -44,7 +44,6 @@ class CallState(Enum):
     RUNNING = auto()
     #: The handler has returned, and the call waits for its commit without a slot.
     COMMITTING = auto()
-    #: The call was cancelled by its timeout.
     TIMED_OUT = auto()
     #: The call was cancelled at the end of a stop's grace period.
     STOPPED = auto()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-#: A worker holds about this many seconds of work, which covers a round trip to a busy leader.
+#: A worker prefetches about this many seconds of work, which covers a round trip to a busy leader.
 _AHEAD = 0.02
 _MAX_RECORDS = 2_000
 _MAX_GROWTH = 4
@@ -25,7 +25,7 @@ class Prefetch:
         self.size = self.least = least
         self.give_backs_left = 0
         self._at_once = at_once
-        #: The size is reviewed when this many records have been handled.
+        #: The size is reviewed once this many records have been handled.
         self._awaited = least
         self._has_seen_retry = self._was_reviewed = False
         self._calls = self._handled = 0

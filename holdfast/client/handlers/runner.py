@@ -467,7 +467,7 @@ class Runner:
 
     def _commits(self, call: Call, seconds: float) -> None:
         if self._core.commits(call, seconds, now := self._timers.time()):
-            # Timers and log lines of other records must not inherit this call's span.
+            # Use the runner's context, so that other records' timers and logs do not inherit this span.
             self._context.run(self._do, self._core.fill(now))
 
     def _ended(self, call: Call, error: BaseException | None, apart: Apart) -> None:

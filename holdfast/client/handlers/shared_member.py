@@ -16,7 +16,7 @@ from holdfast.settings.groups import GROUP_SETTINGS
 
 logger = logging.getLogger("holdfast.client.handlers.combining")
 
-#: Brokers would refuse one of two members that differ in these options.
+#: Handlers of one group must agree in these options, or the brokers would refuse one of them.
 _EQUAL = ("semantics", "ordering", "where")
 #: A member has only one value of each of these options. The first handler that sets the option decides.
 _FIRST = (
@@ -118,7 +118,7 @@ def _shared_options(team: Sequence[AnyHandler]) -> Options:
         topics=tuple(dict.fromkeys(topic for each in options for topic in each.topics)),
         exclude=tuple(name for name in excluded if not any(each.reads(name) for each in options)),
         create_dead_letter=all(each.create_dead_letter for each in options),
-        # A handler may rely on its limit, so the lowest one counts.
+        # The lowest limit applies, because a handler may rely on its own limit.
         concurrency=min(each.concurrency for each in options),
         is_serial=any(each.is_serial for each in options),
         prefetch=max(each.capacity for each in options) if _values(team, "prefetch") else None,

@@ -167,7 +167,7 @@ def _client_kind(hint: Any, may_be_payload: bool) -> str | None:
     for name, module in _CLIENT_MODULES.items():
         if (getattr(hint, "__module__", ""), getattr(hint, "__qualname__", "")) == (module, name):
             return name
-        # An application may have a payload type of its own that is called Client.
+        # The bare name may also be an application's own payload type that is called Client.
         if hint == f"holdfast.{name}" or (hint == name and not may_be_payload):
             return name
     return None

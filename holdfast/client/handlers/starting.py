@@ -50,8 +50,7 @@ logger = logging.getLogger(__name__)
 
 #: A dead letter holds its record and the errors, so its topic must accept this many more bytes.
 _DEAD_LETTER_ROOM = 16 << 10
-#: A new group has a backlog only from this many records or this age on, because publishers often start just
-#: before the first worker.
+#: A new group's backlog counts only above this size or age, as publishers often start before workers.
 _BACKLOG_RECORDS = 100
 _BACKLOG_SECONDS = 600.0
 

@@ -80,7 +80,7 @@ class Verdicts:
         is_second = any(job.verdict is ACK for job in call.batch)
         verdict = classify(error, options.fatal, None if is_second else options.classify)
         if call.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
-            # The handler accepts deletions, so prefix the error, or the broker would skip this deletion.
+            # The prefix keeps the broker from skipping this deletion, which the handler does accept.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
         return verdict
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import PurePath
 from traceback import walk_tb
 
-#: Brokers keep this many bytes of UTF-8.
+#: Brokers keep this many bytes of a traceback's UTF-8 text.
 MAX_TRACEBACK_BYTES = 1_500
-#: The first frames are those of the handler, and the last ones show where the error was raised.
+#: The traceback keeps its first frames, from the handler, and its last, where the error was raised.
 _FRAMES_AT_EACH_END = 4
 
 

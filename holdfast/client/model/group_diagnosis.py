@@ -114,7 +114,7 @@ class GroupDiagnosis:
             cause = f"more workers would help: {cause}"
         elif self.bottleneck != "unknown":
             cause = f"more workers would not help: {cause}"
-        # While suspects are being checked, the present pace says nothing about the time that is left.
+        # No time is estimated while suspects are checked, because the present pace is misleading.
         return cause + (_pauses(self) if self.open_breakers else "") + (suspects or _pace(self))
 
     def suspects_in_words(self) -> str:

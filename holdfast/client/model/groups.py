@@ -409,7 +409,7 @@ def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2
             records, seconds = GROUP_SETTINGS[name].to_wire(value)
             message.MergeFrom(bus_pb2.GroupDefinition(**{name: records, f"{name}_seconds": seconds}))
         elif name == "where" and value != "":
-            # Brokers compare filters as text, and a line break at the end must not make a conflict.
+            # The text is stripped, because brokers compare filters as text and would see a conflict.
             message.where = (value if isinstance(value, Condition) else Condition(value)).text.strip()
         else:
             write_setting(message, GROUP_SETTINGS[name], value)

@@ -87,7 +87,6 @@ class Settler(Acknowledger, Protocol):
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]: ...
 
 
-#: This is the type of ``Record.payload``.
 Payload_co = TypeVar("Payload_co", default=Any, covariant=True)
 
 

@@ -17,7 +17,7 @@ class ChildSignals:
     """Gives the children of a worker Python's default reactions to Ctrl-C and SIGTERM."""
 
     def __init__(self) -> None:
-        #: This list has an entry for each running worker, which tells whether it catches the signals itself.
+        #: For each running worker, whether that worker catches the signals itself.
         self._workers: list[bool] = []
         #: The signal masks that the forking threads had.
         self._masks: dict[int, set[int | signal.Signals]] = {}

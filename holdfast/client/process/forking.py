@@ -95,7 +95,7 @@ class Forks:
         self._awaited: dict[Member, float] = {}
         #: The monotonic time before which no fork disconnects the members again.
         self._next_turn = -math.inf
-        #: This list has an entry for each thread that is forking. No channel may be opened meanwhile.
+        #: This list has one entry for each thread that is forking. No channel may be opened meanwhile.
         self.under_way: list[None] = []
         #: A client has been open since the last fork, so its gRPC objects may still exist.
         self._used = False
@@ -169,7 +169,7 @@ class Forks:
         self._turns.append(thread := threading.get_ident())
         while self._turns[0] != thread:
             time.sleep(_POLL_SECONDS)
-        # Other threads' calls would never end if forks followed each other without a pause.
+        # Pause between two forks, or the calls of other threads would never get to finish.
         time.sleep(max(0.0, self._next_turn - time.monotonic()))
         self._awaited = {
             each: _JOIN_SECONDS if each.is_away else _REJOIN_SECONDS for each in list(self.members)

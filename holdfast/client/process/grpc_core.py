@@ -21,15 +21,15 @@ from holdfast.client.process import poller
 _CYGRPC = import_module("grpc._cython.cygrpc")
 _ASYNC_USERS = {_CYGRPC.AioChannel, _CYGRPC.AioServer}
 _SYNC_USERS = {_CYGRPC.Channel, _CYGRPC.Server}
-#: Names of gRPC's own threads. The fork handlers start the timer's thread again in a child.
+#: The names of gRPC's own threads. In a child, gRPC's fork handlers restart the timer thread.
 _TIMER = "grpc_global_tim"
 _THREADS = frozenset(("event_engine", "lifeguard", _TIMER, "grpc_shutdown"))
 #: gRPC skips some fork handlers during a call. Before 1.80, a child then shares its parent's epoll set.
 _NEEDS_ALL_HANDLERS = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80)
-#: A new thread sets its own name, so a child waits this long for the timer's name to appear.
+#: A child waits this long for the timer thread's name to appear, because a thread names itself.
 _NAMING_SECONDS = 5.0
-#: If gRPC runs this long without a visible channel, something hidden uses it, such as a channel that
-#: ``gc.freeze`` has taken out of the collector's lists.
+#: If gRPC runs this long without a visible channel, a hidden object uses it, such as a channel that
+#: ``gc.freeze`` has removed from the garbage collector's lists.
 _HIDDEN_USER_SECONDS = 1.0
 
 
@@ -37,7 +37,7 @@ _HIDDEN_USER_SECONDS = 1.0
 class Remains:
     """Describes what a forked child has of its parent's gRPC."""
 
-    #: If gRPC cannot work in the child, this text describes the fork.
+    #: The reason why gRPC cannot work in the child. It is empty if gRPC can work.
     fault: str = ""
     #: gRPC works in the child only if all its fork handlers ran, which is not known yet.
     needs_handlers: bool = False
@@ -93,7 +93,7 @@ def _find(kinds: set[type]) -> list[Any]:
 
 
 def _is_channel_of(loops: Sequence[object], user: object) -> bool:
-    # A channel's loop is no public attribute, but it is among the objects that the channel refers to.
+    # A channel has no public attribute for its loop, so the garbage collector is asked for its references.
     return type(user) is _CYGRPC.AioChannel and any(one in loops for one in gc.get_referents(user))
 
 

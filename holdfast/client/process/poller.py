@@ -22,10 +22,10 @@ from holdfast.client.process.green_threads import original
 logger = logging.getLogger("holdfast.client.forking")
 
 _OFF = ("0", "false", "no")
-#: This variable turns off gRPC's own fork handlers, which other libraries' synchronous channels need.
+#: This environment variable controls gRPC's own fork handlers, which synchronous channels need.
 FORK_SWITCH = "GRPC_ENABLE_FORK_SUPPORT"
 HAS_FORK_HANDLERS = os.environ.get(FORK_SWITCH, "1").lower() not in _OFF
-#: With 0, this variable leaves gRPC unchanged.
+#: If this environment variable is 0, Holdfast does not patch gRPC.
 PATCH_SWITCH = "HOLDFAST_CLIENT_PATCH_GRPC"
 _PATCHES = os.environ.get(PATCH_SWITCH, "1").lower() not in _OFF
 #: This is the name of the function that gRPC runs on the thread.

@@ -42,12 +42,10 @@ _MAX_REQUEST_BATCHES = 256
 #: A larger record does not fit into a gRPC message, whatever the brokers' limits are.
 MAX_RECORD_BYTES = 60 << 20
 
-#: Brokers deliver whole batches, so a larger batch would be sent many times to a consumer that takes a
-#: thousand records at a time.
+#: Batches are bounded, because brokers resend a whole batch for each part that a consumer takes.
 MAX_RECORDS = 4096
 
-#: A batch of ``publish_many`` is closed at this size, because the fixed costs of an entry, a batch and an
-#: acknowledgement are then small in comparison.
+#: ``publish_many`` closes a batch at this size, at which the fixed costs of a batch hardly matter.
 _WELL_FILLED = 64 << 10
 
 #: The client refuses a record as too large only if it has looked up the topic's limit within this time.
@@ -104,7 +102,7 @@ class Batcher(Settlement):
         self._on_full = on_full
         self._on_doubt = on_doubt
         self._numbers = 0
-        #: The next request is the first one after a refusal, in the same stream.
+        #: The next request is the first one that this stream sends after a refusal.
         self.resumes = False
         #: The size of the last headers is cached, because records within one span share their headers.
         self._sized: Headers = ()
@@ -337,7 +335,8 @@ class Batcher(Settlement):
     def _reroute(self, topic: TopicQueue, batch: PublishBatch) -> None:
         futures = batch.futures or repeat(None)
         rows = zip(batch.values, batch.keys, batch.times, futures, strict=False)
-        bound, self.buffer.capacity = self.buffer.capacity, 1 << 62  # The records are already admitted.
+        # The records were admitted before, so the buffer's limit is lifted.
+        bound, self.buffer.capacity = self.buffer.capacity, 1 << 62
         for index, (value, key, time_us, future) in enumerate(rows):
             try:
                 self.add(topic.name, value, key, time_us, batch.headers.get(index), future, batch.timeout)

@@ -135,7 +135,7 @@ class PublishBatch:
         self.headers: dict[int, Headers] = {}
         #: The future of each record. The list is None while no record has a future.
         self.futures: list[AckFuture | None] | None = None
-        #: The runs of records that calls of ``publish_many`` wait for, in order.
+        #: The runs of this batch's records that calls of ``publish_many`` wait for, in order.
         self.shares: list[Share] = []
         #: These futures resolve when the batch is stored or fails.
         self.watchers: list[asyncio.Future[None]] = []
@@ -149,7 +149,7 @@ class PublishBatch:
         self.uncertain = False
         #: If not 0, the batch may be stored only under this revision of the topic's schema.
         self.schema_revision = 0
-        #: The batch waited while the cluster's history changed, so a sequence gap before it is expected.
+        #: The batch was waiting during a restore of the cluster, so a sequence gap before it is expected.
         self.outlived_history = False
         self.settled = False
         #: The batch is sent in its own request, to find out which batch the broker refuses.
@@ -387,9 +387,8 @@ class Request:
     batches: list[PublishBatch]
     #: The broker's reason, if it refused the request.
     error: HoldfastError | None = None
-    #: The broker refused the request early, and keeps the stream open.
+    #: The broker refused the request before processing it, and keeps the stream open.
     may_resume: bool = False
-    #: The records that violate the topic's schema.
     invalid_records: Sequence[bus_pb2.InvalidRecord] = ()
 
 
@@ -433,7 +432,6 @@ class TopicQueue:
         self.turn_ends = 1
         #: The second in which ``keyless`` was last halved.
         self.cooled = 0
-        #: The number of requests in flight.
         self.in_flight = 0
         #: The queues that have something to send, oldest first.
         self.pending: dict[PartitionQueue, None] = {}

@@ -12,7 +12,7 @@ from holdfast.errors import OverloadedError
 #: broker asks for less. Each refusal is costly, because it also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
-#: A longer requested pause means an exceeded quota, and counts as a refusal with ``when_refused="fail"``.
+#: A longer pause means an exceeded quota, so it counts as a refusal with ``when_refused="fail"``.
 _LONG_HINT_MS = 1_000
 #: An event loop's timer may fire this many seconds early.
 _EARLY = 0.002

@@ -513,7 +513,7 @@ class Producer:
                 self._buffer.last_failure = error.message
                 if endpoint is not None:
                     self._connection.failed(endpoint, error)
-                # The refusal of one request does not apply to the other requests.
+                # An error that refuses one request must not fail the other requests.
                 is_of_stream = not self._batcher.refused
                 self._batcher.on_break()
                 if is_of_stream and isinstance(error, UnauthenticatedError | PermissionDeniedError):
@@ -558,7 +558,7 @@ class Producer:
             self._batcher.refuse(topic, error)
             self._buffer.freed()
         if topic:
-            # Requests of other topics failed only because they followed the refused one.
+            # Other topics need not wait: their requests failed only because they followed the refused one.
             self._loop.call_later(wait, self._resume)
             return 0.0
         wait = max(wait, backoff.delay())

@@ -50,8 +50,7 @@ from holdfast.v1 import bus_pb2
 MAX_BYTES = 16 << 20
 #: Retries end after this time, because brokers remember a transaction's result for only a minute.
 _LONGEST_SECONDS = 50.0
-#: The length of one round of attempts. Each round looks up the records' leases again, because a new leader
-#: issues new leases.
+#: Each round of attempts lasts this long, and looks the leases up again, because a new leader changes them.
 _ROUND_SECONDS = 2.0
 _RECONNECT_SECONDS = 0.05
 #: A leader that does not know the session is probably new. The member gets this long to notice and rejoin.

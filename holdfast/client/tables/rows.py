@@ -15,8 +15,8 @@ from holdfast.errors import InvalidArgumentError
 
 _V = TypeVar("_V")
 
-#: Values by key, both as they are stored. They are decoded when they are read, which makes loading fast, and
-#: lets a value that does not decode fail for its key alone.
+#: Maps keys to values, both as stored bytes. Decoding on access makes loading fast, and a value that does not
+#: decode then fails only for its own key.
 Rows: TypeAlias = dict[bytes, bytes]
 
 

@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import Span, Tracer
 
-#: Publishes outside any span start at most this many traces in a tenth of a second, because one span costs as
-#: much as ten publishes.
+#: Publishes outside a span start at most this many traces per 0.1 s, because a span costs ten publishes.
 _ROOTS = 100
 #: After ``_FLOOD`` publishes outside a span in a tenth of a second, the lower limit applies, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 1_000, 10

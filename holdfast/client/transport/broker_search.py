@@ -126,7 +126,7 @@ class BrokerSearch:
             # A broker that has not confirmed its status in time has stopped answering.
             if self._is_fallback(status) and self._loop.time() - since < 1.5 * _WAIT_SECONDS:
                 return _described(endpoint, status)
-        # One broker's refusal explains more than the silence of the others.
+        # The error prefers a broker's refusal, which explains more than the silence of the others.
         why = next((refusal.message for refusal in self._refusals.values()), self._last_failure)
         return DeadlineExceededError(f"no leader found within {timeout:g} s: {why}", metadata={"last": why})
 
@@ -145,7 +145,7 @@ class BrokerSearch:
                     patience = doubled(patience, most_patience)
                 self._failed(endpoint, await endpoint.explain(failure))
                 request = GetStatusRequest()
-                least_pause = doubled(least_pause, most_pause)  # A restart is slower than an election.
+                least_pause = doubled(least_pause, most_pause)  # The broker may be restarting.
             except grpc.aio.UsageError:
                 for known_of in (self._fallbacks, self._refusals, self._polls):
                     known_of.pop(endpoint, None)
@@ -207,7 +207,7 @@ class BrokerSearch:
 def _described(endpoint: Endpoint, status: ClusterStatus) -> Endpoint:
     """Note whether an endpoint leads and which protocol it needs, and return it."""
     leads = endpoint.leads = status.role == ROLE_LEADER
-    # A follower may forward to any member, so the cluster's level decides. Release 0.1 reports no level.
+    # A follower may forward to any broker, so the cluster's level counts. Release 0.1 reports level 0.
     level = status.highest_level if leads else status.level
     endpoint.first_protocol = level <= (0 if leads else 1)
     return endpoint

@@ -18,7 +18,6 @@ class Channel:
     def __init__(self, channel: grpc.aio.Channel, credentials: grpc.ChannelCredentials | None) -> None:
         self.grpc = channel
         self.credentials = credentials
-        #: The cached callables of unary methods, by path.
         self.unary: dict[str, Any] = {}
         self.calls = 0
         #: This dict is an ordered set of the channel's streams, because the simulator needs a fixed order.

@@ -34,7 +34,6 @@ class CircuitBreaker:
         self._until = float("-inf")
         #: The breaker has let one trial call through after a pause.
         self._trying = False
-        #: The number of times that the breaker has opened.
         self.openings = 0
 
     @property

@@ -65,8 +65,8 @@ _LEADER_SEARCH_SECONDS = 5.0
 _FILES_SECONDS = 5.0
 #: Calls to a broker that has left the cluster get this long to finish.
 _DRAIN_SECONDS = 5.0
-#: Only this many members of a client leave at once. A broker's gRPC has one queue for the messages of all
-#: streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
+#: At most this many members of a client leave at once. A broker queues the messages of all streams together,
+#: so thousands of Leave messages would delay its status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
 #: Only this many replays of a client wait for their first message. A broker takes in new calls one by one,
 #: so thousands would time out in its queue, and their retries would keep that queue full.
@@ -126,8 +126,7 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        #: The latest searches. The key is None in a search for the leader. In a search for a follower, the
-        #: key is the failing leader.
+        #: The latest searches, by the failing leader that they bypass. A search for the leader has None.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         self.near = NearBroker(options.zone, lambda: self.endpoints, self._accept)
@@ -136,7 +135,7 @@ class Connection:
         self.leaving = Throttle(_LEAVING_AT_ONCE)
         self.opening = Throttle(_OPENING_AT_ONCE)
         self._preferred: Endpoint | None = None
-        #: The result of the last search for the leader, until a call to it fails.
+        #: The leader that the last search found. It is cleared when a call to that leader fails.
         self._leader: Endpoint | None = None
         self._finding_leader: asyncio.Task[None] | None = None
         self._following: list[asyncio.Task[None]] = []
@@ -384,7 +383,7 @@ class Connection:
     def failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
         """Note a failed call, and prefer the leader that the error names, or else the next broker."""
         if FORKS.under_way:
-            return  # The client has interrupted the call itself.
+            return  # The broker is not at fault: the client interrupted the call for a fork.
         breaker = self._breakers.get(endpoint)
         if breaker is not None:
             if _blames_broker(error) and not isinstance(error, NoLeaderError | StaleGroupError):
@@ -697,7 +696,7 @@ class Connection:
                 self.answered(endpoint)
         others = [endpoint for endpoint in self.endpoints if not endpoint.verified]
         self._learn(new)
-        # Brokers of the old history may still serve streams.
+        # Disconnect from the brokers of the old history, which may still be serving streams.
         await asyncio.gather(*[endpoint.disconnect() for endpoint in others])
 
 

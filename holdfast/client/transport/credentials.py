@@ -49,7 +49,7 @@ class Credentials:
         self.accepted = False
         #: The version of the credentials that brokers refused as expired, and the time of the first refusal.
         self._expired: tuple[int, float] | None = None
-        #: The last error in reading the files, and whether that error has been logged.
+        #: The last error from reading the credential files, and whether it has been logged.
         self._complaint, self._complained = "", False
         self._stamps = self._look()
         self._contents = Contents(None, None, None, None)
@@ -74,7 +74,7 @@ class Credentials:
         try:
             contents = self._read()
         except (ConfigurationError, OSError) as error:
-            # A certificate and its key are replaced one after the other: for a moment they do not match.
+            # Warn only if the error repeats: a certificate and its key briefly mismatch during a renewal.
             lasts = str(error) == self._complaint
             if lasts and not self._complained:
                 logger.warning("renewed files are not used, and the client keeps the old ones: %s", error)

@@ -24,7 +24,7 @@ from holdfast.errors import HistoryChangedError, HoldfastError, UnauthenticatedE
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import Method
 
-#: These messages explain calls that failed although the broker works.
+#: These messages explain calls that the client has ended itself, although the broker works.
 _RECONNECTS = "the client reconnects, because the process forks or has slept"
 _DROPPED = "the broker belongs to another cluster, or to another history of this one"
 _RENEWED = "the certificate or the token has been renewed"
@@ -82,7 +82,7 @@ class Endpoint:
         #: The endpoint was closed because it belongs to another cluster. The client is still open.
         self.dropped = False
         self._credentials = credentials
-        #: Calls reach a leader that may be of release 0.1; see ``first_protocol.py``.
+        #: The leader behind this endpoint may run release 0.1; see ``first_protocol.py``.
         self.first_protocol = False
         #: The broker is the leader of the highest term that the client has seen.
         self.leads = False

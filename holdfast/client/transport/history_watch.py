@@ -21,9 +21,8 @@ from holdfast.v1.methods import Cluster
 
 #: A broker at an address that the user gave counts as gone if it does not answer within this time.
 _ANSWER_SECONDS = 2.0
-#: Brokers of the known history have this long to elect a leader, before the client leaves them.
+#: Brokers of the known history get this long to elect a leader. Then the client moves to the new history.
 _ELECTION_SECONDS = 5.0
-#: The pause between two rounds of status calls.
 _PAUSE_SECONDS = 0.25
 
 Statuses = Mapping[Endpoint, ClusterStatus]

@@ -13,7 +13,7 @@ from collections.abc import Callable
 #: A client earns this many tokens per second. By waiting, it can also save up at most this many.
 PER_SECOND = 10.0
 _SAVED = 100.0
-#: Answers earn up to this many tokens, which is enough to retry all calls in flight when a leader is lost.
+#: Successful calls earn up to this many tokens, enough to retry all calls in flight after a failover.
 _EARNED = 10_000.0
 #: A retry waits at most this many seconds for its token.
 _LONGEST_S = 5.0

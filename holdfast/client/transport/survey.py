@@ -25,7 +25,7 @@ _Response = TypeVar("_Response", bound=Message)
 _CHECK: Method[Message, health_pb2.HealthCheckResponse] = Method(
     "/grpc.health.v1.Health/Check", health_pb2.HealthCheckResponse
 )
-#: A follower that keeps up with a busy leader still lacks the log entries that are in flight.
+#: A follower counts as caught up within this many log entries, because some are always in flight.
 _LAG_OF_A_BUSY_FOLLOWER = 10
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pyarrow as pa
 from msgspec import inspect
 
-#: A field that is untyped, recursive or of several types holds JSON text. No other field has this type.
+#: The type of a field that is untyped, recursive or a union, and so holds JSON text. No other field has it.
 JSON_TEXT = pa.large_string()
 
 _SCALARS = {

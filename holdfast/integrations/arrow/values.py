@@ -200,6 +200,6 @@ def _for_schema(schema: pa.Schema) -> Converter:
             column = column.take([next(rows) if value else None for value in values])
         return column.combine_chunks()
 
-    # This fails at once if the parser does not support one of the types.
+    # Convert an empty object now, to fail early if the parser does not support one of the types.
     convert([b"{}"])
     return Converter(pa.struct(schema), convert)

@@ -31,7 +31,7 @@ NO_RPC_RESULTS = (
 REJECTED = "rejected by Celery; see the worker's log"
 #: The result backend rpc:// names each reply queue with a UUID.
 _RPC_QUEUE = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-#: The exchanges and queues of remote control have names with this ending.
+#: The exchanges and queues of Celery's remote control have names with this ending.
 _CONTROL = ".pidbox"
 
 
@@ -59,7 +59,7 @@ class Channel(virtual.Channel):
         self._undeclared: dict[str, str | None] = {}
         self._events: EventSender | None = None
         self._prefetch = Prefetch(self._readers, connection.wake)
-        #: A worker sets this to the size of its pool.
+        #: The size of the worker's pool. The worker sets it.
         self.concurrency: int | None = None
         self.time_limit: float | None = None
 

@@ -11,7 +11,7 @@ from holdfast.integrations.task_queues import logger
 _MAX_WAITING = 10_000
 _CLOSE_SECONDS = 2.0
 
-#: These are a message's exchange, routing key and value.
+#: A message's exchange, routing key and value.
 Event = tuple[str, str, str]
 
 

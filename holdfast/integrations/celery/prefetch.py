@@ -56,7 +56,7 @@ class Prefetch:
                 while self._paused:
                     self._paused.popitem()[0].resume("full")
             self._stalled = False
-        # Without this wait, the queue that answers first would always win.
+        # Wait briefly for the other queues, or the queue that answers first would always win.
         return all(reader.buffered for reader in self._awaited) or time.monotonic() > self._await_until
 
     def _watch(self) -> None:

@@ -15,7 +15,7 @@ from holdfast.integrations.task_queues import logger
 
 #: The brokers' maximum concurrency of a member. It is also used in place of an unlimited prefetch count.
 _MAX_PREFETCH = 10_000
-#: Elections and forks interrupt a member for less than this time.
+#: An outage is reported only after this time, because elections and forks are shorter.
 _OUTAGE_SECONDS = 5.0
 #: Closing waits this long for acknowledgements to be durable, and as long again for members to leave.
 _SETTLE_SECONDS = 10.0

@@ -21,7 +21,7 @@ from holdfast.integrations.celery.broadcasts import Broadcasts
 from holdfast.integrations.celery.channel import Channel
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
 
-#: A publish waits this long, like the client's other calls. Web servers often end a request after 30 seconds.
+#: The timeout of a publish. It is well below the 30 seconds after which web servers often end a request.
 _DELIVERY_SECONDS = 10.0
 #: The client raises these errors only after it has retried until its deadline.
 _EXHAUSTED = (
@@ -33,7 +33,7 @@ _EXHAUSTED = (
 )
 #: For this long after the client's retries have failed, Celery's own retries fail at once, to save the wait.
 _RETRIES_SECONDS = 1.0
-#: This holds the URL, time and error of each connection's last failure. kombu replaces a failed transport.
+#: The URL, time and error of each connection's last failure, which must outlive kombu's failed transport.
 _failures: WeakKeyDictionary[Any, tuple[str, float, errors.HoldfastError]] = WeakKeyDictionary()
 
 
@@ -43,7 +43,7 @@ class Transport(virtual.Transport):
     Channel = Channel
     driver_type = driver_name = "holdfast"
     default_port = 7450
-    # kombu's own parser refuses a URL with several addresses.
+    # The transport parses the URL itself, because kombu's parser refuses several addresses.
     can_parse_url = True
     implements = virtual.Transport.implements.extend(
         asynchronous=True, exchange_type=frozenset(("direct", "topic", "fanout"))
@@ -66,7 +66,7 @@ class Transport(virtual.Transport):
         #: The worker's event loop, the socket that it watches, and the socket that wakes it.
         self._loop: tuple[Any, socket.socket, socket.socket] | None = None
         self._turn = 0
-        #: A worker sets this for the connection of its heartbeats and events.
+        #: This connection carries a worker's heartbeats and events. The worker sets the flag.
         self.carries_events = False
 
     @property

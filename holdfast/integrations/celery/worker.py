@@ -44,7 +44,7 @@ class WorkerStep(bootsteps.StartStopStep):
         # group starts at "latest", so that old dead letters do not call their errbacks now.
         queues = consumer.connection.transport.queues
         topic = queues.dead_letter
-        # Without the permission, the worker still runs tasks, and the first poll logs the refusal.
+        # A missing permission does not stop the worker. Its first poll logs the refusal.
         with suppress(PermissionDeniedError):
             queues.ensure_topic(topic)
         group = GroupDefinition(topics=[topic], ordering="none", start="latest")

@@ -17,7 +17,7 @@ bus: SyncClient
 
 
 def __getattr__(name: str) -> SyncClient:
-    # Django imports this package before the settings are ready, and also for projects without a client.
+    # `bus` is lazy, because Django imports this package before the settings are ready.
     if name != "bus":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return project_client()

@@ -24,7 +24,7 @@ from holdfast.integrations.task_queues import QueueOptions, TaskQueues, logger, 
 
 #: Django makes a backend for each thread or request. Backends with equal options share their queues.
 _queues: dict[str, TaskQueues] = {}
-#: Holds the id of the thread's latest task, and the refusal of an earlier task of the same transaction.
+#: Holds the id of the thread's latest task, and the error of an earlier task in the same transaction.
 _latest = threading.local()
 
 
@@ -103,7 +103,7 @@ class Backend(BaseTaskBackend):
         """Update a frozen ``TaskResult`` as Django's own backends do, and send a signal about it."""
         for name, value in changes.items():
             object.__setattr__(result, name, value)
-        # Django logs a receiver's error. Raising it would repeat a task that has succeeded.
+        # `send_robust` only logs a receiver's error. Raising it would repeat a task that has succeeded.
         signal.send_robust(type(self), task_result=result)
 
     def _store(self, result: Any, value: str, at: datetime | None) -> None:

@@ -110,7 +110,7 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
             with connections[inbox.alias].cursor() as cursor:
                 cursor.execute("SELECT 1")
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                # The worker counts this call as failed. Roll its mark back, or the retry would be skipped.
+                # The worker retries this call. Undo the inbox's mark, or the retry would be skipped as done.
                 transaction.set_rollback(True, inbox.alias)
             return result
 

@@ -57,7 +57,7 @@ def task_handler(backend: Backend, queue: str, concurrency: int = 1) -> Handler[
             raise RuntimeError(f"the task called sys.exit({error.code!r})") from error
 
     around = fresh_connections if backend.has_own_client else None  # The project's client does this itself.
-    # A prefetched task could wait behind a long one while another worker is idle.
+    # The prefetch is minimal, or a task could wait behind a long one while another worker is idle.
     subscribe = subscriber(
         topic, group=topic, ordering="none", concurrency=concurrency, prefetch=concurrency, around=around
     )

@@ -40,7 +40,7 @@ _USAGE = 2
 #: A process exits with one of these codes if SIGINT or SIGTERM ends it without a handler.
 _INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT, -signal.SIGTERM)
 _PASSED_ON: tuple[signal.Signals, ...] = ()
-# The command refuses --workers on Windows, but it imports this module there too.
+# Windows lacks these signals, and imports this module although it refuses --workers.
 if sys.platform != "win32":
     _PASSED_ON = (signal.SIGUSR1, signal.SIGUSR2)
 
@@ -182,15 +182,14 @@ class Supervisor:
         while running:
             for process in list(running):
                 if process.answered < math.inf:
-                    # Use the channel: systemd has signalled the worker too, and a second signal cancels
-                    # calls.
+                    # Use the channel, because a signal after systemd's own would cancel the calls.
                     process.ask(_STOP)
                 process.status = WorkerStatus(WorkerState.STOPPING)
                 if time.monotonic() >= self._kill_at:
                     process.close()
                 if (code := process.popen.poll()) is not None:
                     running.remove(process)
-                    # A worker that was already exiting no longer catches the second signal.
+                    # A worker that was already exiting may die of the second signal, which is not a failure.
                     was_interrupted = self._has_cancelled and code in _INTERRUPTED
                     if code and not was_interrupted and (process.answered < math.inf or code == _USAGE):
                         logger.error("process %d %s", process.popen.pid, _describe_end(code))

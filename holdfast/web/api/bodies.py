@@ -18,7 +18,6 @@ _T = TypeVar("_T")
 JSON = "application/json"
 NAME_PATTERN = r"^[A-Za-z0-9._-]{1,249}$"
 
-#: The name of a topic or a group in a path.
 Name = Annotated[str, Path(pattern=NAME_PATTERN)]
 Time = Annotated[datetime, msgspec.Meta(tz=True)]
 

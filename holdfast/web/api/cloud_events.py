@@ -88,7 +88,7 @@ def from_structured(event: dict[str, Raw]) -> NewRecord:
             raise invalid("data", "and data_base64 must not both be given")
         data, form.data = decode(encoded, bytes), "base64"
     elif "data" in event:
-        # An attribute that is null is absent, but null data is a value.
+        # A null attribute counts as absent, but null data is kept as a value.
         data, form.untyped = data or _NULL, "datacontenttype" not in attributes
         if not _is_json(attributes.setdefault("datacontenttype", JSON)):
             form.data = "json"
@@ -128,7 +128,7 @@ def to_structured(record: Record) -> dict[str, Any]:
     try:
         text = data.decode()
         if writing == "json":
-            # The check keeps a value that only claims to be JSON from breaking the response.
+            # Decoding validates the value, so that invalid JSON cannot break the response.
             return event | {"data": msgspec.json.decode(data, type=Raw)}
         if writing == "text":
             return event | {"data": text}

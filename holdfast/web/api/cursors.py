@@ -77,7 +77,7 @@ async def fix_end(bus: Client, cursor: Cursor, asked: str | None) -> None:
     if isinstance(place, datetime):
         cursor.end = _format_time(place)
     elif place == "latest":
-        # A cluster that cannot make a cut can still be read, and each request then has its own `latest`.
+        # If the cluster cannot make a cut, reading still works, but each request resolves `latest` again.
         with suppress(FailedPreconditionError, NoLeaderError):
             cursor.end = str(await bus.cut())
 

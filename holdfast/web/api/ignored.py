@@ -10,7 +10,7 @@ from fastapi import Request, Response
 
 from holdfast.web.api.bodies import respond
 
-#: nginx refuses a response whose headers exceed 4 KiB.
+#: The header is kept short, because nginx refuses a response whose headers exceed 4 KiB.
 _MAX_HEADER_LENGTH = 1000
 
 

@@ -90,7 +90,7 @@ def build(app: FastAPI) -> dict[str, Any]:
     for operations in found["paths"].values():
         for operation in operations.values():
             for parameter in operation["parameters"]:
-                # An absent parameter is None in Python, but a request cannot say `null`.
+                # Remove `null` from the schema, because a request can only omit a parameter.
                 parameter["schema"] |= parameter["schema"].pop("anyOf", [{}])[0]
     found["components"] = {
         "schemas": _schemas,

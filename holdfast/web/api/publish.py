@@ -40,7 +40,7 @@ from holdfast.web.visitors import Bus
 _TRACE = (TRACEPARENT, TRACESTATE)
 #: Tools send these content types when the user has named none.
 _DEFAULT_TYPES = ("", "application/octet-stream", "application/x-www-form-urlencoded")
-#: nginx refuses a response whose headers exceed 4 KiB.
+#: The list of lines is kept short, because nginx refuses a response whose headers exceed 4 KiB.
 _MAX_LINES_IN_HEADER = 100
 _EMPTY_ANSWER = {202: "Stored, and the sender asked for an empty answer."}
 _BASE64_VALUE = {"required": ["value_base64"], "properties": {"value_base64": {"type": "string"}}}

@@ -63,7 +63,7 @@ def apply_options(
     kept = _kept_headers(request, [*always_kept, *query.keep_header])
     if not request.query_params and not kept:
         return
-    # Starlette replaces bytes that are not UTF-8, which would make different keys equal.
+    # Parse the raw query, because Starlette replaces invalid UTF-8, which could make different keys equal.
     raw = parse_qsl(request.scope["query_string"].decode("latin-1"), encoding="latin-1")
     keys = [text.encode("latin-1") for name, text in raw if name == "key"]
     if len(keys) > 1:

@@ -87,7 +87,7 @@ async def _store_each(
     # All records are checked before the first one is sent.
     values = [each.stored_value() for each in records]
     delays = [_is_delayed(record) for record in records]
-    # Outside a transaction, records with an idempotency key are not ordered with those without one.
+    # A mix of records with and without idempotency keys stays in order only within a transaction.
     is_mixed = len({record.idempotency_key is None for record in records}) > 1
     if not (atomic or is_mixed or any(delays)):
         acks: list[Ack] = []

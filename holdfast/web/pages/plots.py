@@ -100,7 +100,7 @@ def _plot(
         path = area = ""
         for run in _runs([(age, value) for age, sample in shown if (value := measure(sample)) is not None]):
             points = " ".join(f"{x_of(age)},{HEIGHT * (1 - value / top):.1f}" for age, value in run)
-            # The closing step of zero length draws a dot for a single sample.
+            # The final step of length zero makes a single sample show as a dot.
             path += f"M{points}h0"
             area += f"M{x_of(run[0][0])},{HEIGHT} {points}V{HEIGHT}Z"
         # The newest sample may be a follower's, which has no latency. Then the previous sample is shown.
