@@ -106,7 +106,7 @@ def appender(broker: Broker, timeout: float = 30.0, **options: Any) -> Appender:
 
 
 @pytest.mark.parametrize("bad", [0, 1, 499, 998, 999])
-async def test_all_before_a_refused_record_is_stored_and_nothing_after_it(bad: int) -> None:
+async def test_records_before_a_refused_one_are_stored_and_later_ones_are_not(bad: int) -> None:
     broker = Broker()
     records = events(1000, bad)
     appending = appender(broker)

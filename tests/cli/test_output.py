@@ -35,7 +35,7 @@ def test_all_output_escapes_terminal_control_characters(capsys: pytest.CaptureFi
     assert "[bold]as it is[/bold]" in printed.out
 
 
-def test_json_is_the_same_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_output_keeps_the_original_text(capsys: pytest.CaptureFixture[str]) -> None:
     print_json({"name": HOSTILE, "emoji": "👩‍💻"})
     assert json.loads(capsys.readouterr().out) == {"name": HOSTILE, "emoji": "👩‍💻"}
 

@@ -36,7 +36,7 @@ NEW_YEARS_EVE = 1_735_639_200_000_000  # 2024-12-31 10:00 UTC
         (" 2024-12-31t10:00:00z ", NEW_YEARS_EVE),
     ],
 )
-def test_times(text: str, expected: int) -> None:
+def test_times_are_parsed(text: str, expected: int) -> None:
     assert parse_time(text) == expected
 
 

@@ -252,7 +252,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
     }
 
 
-def test_brokers_do_not_pay_for_the_client() -> None:
+def test_importing_the_errors_loads_neither_grpc_nor_asyncio() -> None:
     code = "import sys, holdfast.errors; sys.exit('grpc' in sys.modules or 'asyncio' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 

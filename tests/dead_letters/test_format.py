@@ -88,7 +88,7 @@ def test_the_allowance_for_own_headers_is_bounded(limit: str) -> None:
         check(msgspec.structs.replace(record, headers=(*record.headers, *more)))
 
 
-def test_a_record_that_pretends_to_be_a_dead_letter() -> None:
+def test_forged_dead_letter_headers_are_replaced() -> None:
     forged = Plain(
         b"", b"v", 7, ((names.DEAD_GROUP, b"other"), (names.DEAD_OFFSET, b"-1"), (names.DEAD_REDRIVES, b"9"))
     )
@@ -121,7 +121,7 @@ def test_a_record_that_is_no_dead_letter_has_no_group() -> None:
     assert back.record == RECORD
 
 
-def test_a_redriven_record_says_where_it_was_first_and_for_whom_it_is() -> None:
+def test_a_redriven_record_names_its_origin_and_its_group() -> None:
     once = redriven(read(make(RECORD, DEATH)), for_group=True)
     assert (once.key, once.value, once.timestamp_us) == (b"k", b"value", 7)
     assert once.headers[:3] == RECORD.headers
@@ -162,7 +162,7 @@ def test_a_dead_letters_partition_follows_its_key_or_its_source_partition() -> N
     assert dead_letters.partition_of(Plain(b"", b"", 0), 5, 4) == 1
 
 
-def test_an_append_of_dead_letters_passes_for_a_client_s() -> None:
+def test_an_append_of_dead_letters_passes_the_checks_for_client_batches() -> None:
     records = [Plain(b"k%d" % n, b"v%d" % n, 10 * n, (("h", b"%d" % n),)) for n in range(5)]
     op, batches = dead_letters.append_op(9, [(n % 2, record) for n, record in enumerate(records)])
     assert op.topic_id == 9
@@ -202,7 +202,7 @@ DEATHS = st.builds(
 
 
 @given(RECORDS, DEATHS)
-def test_whatever_dies_is_kept_whole(record: Plain, death: Death) -> None:
+def test_any_record_round_trips_through_a_dead_letter(record: Plain, death: Death) -> None:
     back = read(make(record, death))
     assert back.record == record
     assert back.death == msgspec.structs.replace(

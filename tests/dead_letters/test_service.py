@@ -309,7 +309,7 @@ async def test_redriven_records_go_where_they_came_from_and_off_the_list(node: N
     assert node.events == [DeadLettersTaken("dead", "redriven", 1)] * 2
 
 
-async def test_a_filter_a_limit_and_another_topic(node: Node) -> None:
+async def test_a_redrive_obeys_its_filter_limit_and_target(node: Node) -> None:
     await node.create("mended", 1)
     await node.die(*[(0, letter(b"%d" % n, group="ab"[n % 2])) for n in range(8)])
     done = (await node.redrive(filter=chosen(group="a"), limit=3, to="mended"))[-1]
@@ -354,7 +354,7 @@ def test_a_rate_spaces_steps() -> None:
     assert rate.take(0.01, 9.0) == pytest.approx(0.01)
 
 
-async def test_a_topic_that_is_gone_keeps_its_letters(node: Node) -> None:
+async def test_letters_of_a_deleted_topic_stay_listed(node: Node) -> None:
     await node.die((0, letter(b"1")), (0, letter(b"2", topic="gone")), (0, letter(b"3")))
     done = (await node.redrive())[-1]
     assert (done.matched, done.redriven, done.refused) == (3, 2, 1)

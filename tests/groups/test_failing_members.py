@@ -29,7 +29,7 @@ def test_members_keep_their_guarantees_under_faults(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_members_fail_and_die_and_come_back() -> None:
+def test_the_seeds_cover_every_outcome_and_member_deaths() -> None:
     """A run that asks nothing of the group would pass as well."""
     told: Counter[str] = Counter()
     handed = deaths = 0

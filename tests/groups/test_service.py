@@ -69,7 +69,7 @@ async def refused(call: Any) -> tuple[str, str | None]:
     return reason, facts.get("field")
 
 
-async def test_life_of_a_group() -> None:
+async def test_a_group_is_created_changed_listed_and_deleted() -> None:
     async with Served(make_engine()) as served:
         await topic(served)
         told: list[frozenset[str]] = []
@@ -138,7 +138,7 @@ async def test_a_deleted_topic_may_stay_in_a_definition_but_cannot_be_added() ->
         assert await refused(put(served, definition=definition("t", "u"))) == ("UNKNOWN_TOPIC", "topics")
 
 
-async def test_groups_are_listed_by_pages_without_the_brokers_own() -> None:
+async def test_the_group_list_is_paged_and_omits_internal_groups() -> None:
     async with Served(make_engine()) as served:
         w = served.engine.store.writer()
         names = [f"g{n:02}" for n in range(7)]

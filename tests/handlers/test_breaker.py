@@ -51,7 +51,7 @@ def test_an_open_breaker_ignores_failures_and_successes() -> None:
     assert circuit.tick(15.0), "neither put it off nor closed it"
 
 
-def test_a_trial_that_fails_doubles_the_rest_up_to_five_minutes() -> None:
+def test_a_failed_trial_doubles_the_pause_up_to_five_minutes() -> None:
     circuit = opened(0.0, rest=15.0)
     now, rests = 0.0, []
     for _ in range(7):
@@ -64,7 +64,7 @@ def test_a_trial_that_fails_doubles_the_rest_up_to_five_minutes() -> None:
     assert rests == [15.0, 30.0, 60.0, 120.0, 240.0, MAX_REST, MAX_REST]
 
 
-def test_after_a_success_the_first_rest_is_short_again() -> None:
+def test_a_success_resets_the_pause() -> None:
     circuit = opened(0.0, rest=15.0)
     assert circuit.tick(15.0)
     assert circuit.failed(15.0)
@@ -87,7 +87,7 @@ def test_after_a_success_the_first_rest_is_short_again() -> None:
         ("rest", float("nan")),
     ],
 )
-def test_settings_that_make_no_sense(field: str, value: Any) -> None:
+def test_invalid_breaker_settings_are_refused(field: str, value: Any) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         Breaker(**{field: value})
     assert caught.value.metadata["field"] == f"breaker.{field}"

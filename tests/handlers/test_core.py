@@ -176,7 +176,7 @@ def test_an_exactly_once_group_skips_a_redrive_for_another_group_in_a_transactio
 # -- calls that do not end -------------------------------------------------------------------
 
 
-def test_a_thread_past_its_time_is_given_up_and_keeps_its_slot() -> None:
+def test_a_thread_that_times_out_is_abandoned_and_keeps_its_slot() -> None:
     runner = core(threaded=True, timeout=2.0, concurrency=2)
     job, _ = begun(runner.deliver([record(0), record(1), record(2)], 0.0))
     runner.ended(_, None, 1.0)  # 2 begins at 1
@@ -198,7 +198,7 @@ def test_the_late_result_of_an_abandoned_thread_is_ignored() -> None:
     assert len(runner.calls) == 0
 
 
-def test_when_every_slot_is_given_up_nothing_more_is_asked_for() -> None:
+def test_delivery_pauses_while_abandoned_calls_fill_every_slot() -> None:
     runner = core(threaded=True, timeout=2.0, concurrency=1, ordering="key")
     (job,) = begun(runner.deliver([record(0), record(1)], 0.0))
     out = runner.tick(2.0)
@@ -209,7 +209,7 @@ def test_when_every_slot_is_given_up_nothing_more_is_asked_for() -> None:
     assert begun(runner.deliver([record(1)], 9.0))
 
 
-def test_a_task_that_ignores_its_cancellation_is_given_up_later() -> None:
+def test_a_task_that_ignores_its_cancellation_is_abandoned_after_a_grace_period() -> None:
     runner = core(timeout=2.0, ordering="partition")
     (job,) = begun(runner.deliver([record(0)], 0.0))
     assert runner.tick(2.0) == [Cancel(job)]
@@ -234,7 +234,7 @@ def test_a_lost_record_is_not_settled() -> None:
     assert [j.record.offset for j in begun(out)] == [2]
 
 
-def test_a_lost_record_that_comes_again_waits_for_the_call_that_still_runs() -> None:
+def test_a_redelivered_record_waits_for_its_earlier_call_to_end() -> None:
     runner = core(ordering="none", concurrency=2)
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.lost("orders", 0, 0)
@@ -305,7 +305,7 @@ def test_abort_releases_running_records_and_leaves_without_waiting() -> None:
     assert runner.ended(job, asyncio.CancelledError(), 1.1) == []
 
 
-def test_at_most_once_loses_nothing_that_it_need_not() -> None:
+def test_at_most_once_handles_queued_records_during_shutdown() -> None:
     runner = core(semantics="at_most_once", dead_letter=None, concurrency=1)
     (job,) = begun(runner.deliver([record(0), record(1)], 0.0))
     out = runner.stop(1.0, 30.0)
@@ -338,7 +338,7 @@ def broken(**given: Any) -> RunnerCore:
     return runner
 
 
-def test_an_open_breaker_pauses_and_hands_back() -> None:
+def test_an_open_breaker_pauses_delivery_and_releases_records() -> None:
     runner = core(breaker=Breaker(failures=2), concurrency=2)
     first, second = begun(runner.deliver([record(n) for n in range(5)], 0.0))
     (third,) = begun(runner.ended(first, ValueError(), 0.0))
@@ -352,7 +352,7 @@ def test_an_open_breaker_pauses_and_hands_back() -> None:
     assert runner.tick(14.9) == []
 
 
-def test_half_open_another_groups_record_is_no_trial() -> None:
+def test_a_redrive_for_another_group_is_not_a_breaker_trial() -> None:
     runner = core(breaker=Breaker(failures=1, within=60.0, rest=5.0))
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.ended(job, ValueError(), 0.0)
@@ -363,7 +363,7 @@ def test_half_open_another_groups_record_is_no_trial() -> None:
     assert Resume(1) not in runner.deliver([record(2)], 5.0)
 
 
-def test_half_open_tries_one_record() -> None:
+def test_a_half_open_breaker_tries_one_record() -> None:
     runner = broken()
     (job,) = (j for j in runner.calls)
     runner.ended(job, None, 1.0)
@@ -378,7 +378,7 @@ def test_half_open_tries_one_record() -> None:
     assert len(begun(runner.deliver([record(6), record(7)], 18.0))) == 2
 
 
-def test_a_trial_that_fails_doubles_the_rest() -> None:
+def test_a_failed_breaker_trial_doubles_the_pause() -> None:
     runner = broken()
     runner.tick(15.0)
     (trial,) = begun(runner.deliver([record(5)], 16.0))

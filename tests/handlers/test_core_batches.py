@@ -94,7 +94,7 @@ def test_a_partition_that_is_full_overtakes_one_that_waits() -> None:
     assert batches(runner.tick(5.0)) == [[0]]
 
 
-def test_by_key_a_batch_has_one_record_of_a_key() -> None:
+def test_with_key_ordering_a_batch_has_one_record_per_key() -> None:
     runner = core(ordering="key")
     keyed = [record(n, key=key) for n, key in enumerate([b"a", b"b", b"a", None, b"c"])]
     out = runner.deliver(keyed, 0.0)
@@ -146,7 +146,7 @@ class Crash:
 
 
 @pytest.mark.parametrize("error", [ValueError("bad"), RejectRecord("no"), asyncio.CancelledError()])
-def test_a_batch_that_fails_is_taken_apart_until_the_record_at_fault_is_alone(error: Exception) -> None:
+def test_a_failed_batch_is_split_until_the_bad_record_is_alone(error: Exception) -> None:
     runner = core(batch=8)
     crash = Crash(runner, 5, error=error)
     crash.run(runner.deliver(records(9), 0.0))
@@ -274,7 +274,7 @@ def test_a_batch_that_takes_too_long_is_tried_again_in_halves() -> None:
     assert begun(out)[0].due == 4.1
 
 
-def test_a_batch_that_does_not_end_has_failed_as_a_whole() -> None:
+def test_a_batch_that_hangs_fails_as_a_whole() -> None:
     runner = core(timeout=2.0, threaded=True, concurrency=2)
     (job,) = begun(runner.deliver(records(2), 0.0))
     out = runner.tick(2.0)
@@ -288,7 +288,7 @@ def test_a_batch_that_does_not_end_has_failed_as_a_whole() -> None:
     assert told(runner.tick(2.0 + CANCEL_GRACE)) == [(0, late), (1, late)]
 
 
-def test_at_most_once_nothing_is_called_again() -> None:
+def test_at_most_once_does_not_split_or_retry_a_failed_batch() -> None:
     runner = core(semantics="at_most_once", dead_letter=None, batch=2)
     (job,) = begun(runner.deliver(records(2), 0.0))
     out = runner.ended(job, ValueError("bad"), 0.0)
@@ -328,7 +328,7 @@ def test_with_partition_ordering_records_behind_an_undecodable_one_are_released(
     assert sorted(outcomes(out)[2:]) == [(2, "release"), (3, "release"), (4, "release")]
 
 
-def test_the_breaker_counts_records_that_failed_by_themselves() -> None:
+def test_the_breaker_counts_only_records_that_failed_alone() -> None:
     runner = core(batch=4, breaker=Breaker(failures=2, within=60.0, rest=5.0))
     crash = Crash(runner, 1)
     crash.run(runner.deliver(records(4), 0.0))

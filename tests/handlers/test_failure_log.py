@@ -182,7 +182,7 @@ async def test_a_payload_that_does_not_parse(start: Run, caplog: pytest.LogCaptu
     assert caplog.records[0].exc_info[1].__cause__ is None, "a parser's own error may quote the value"
 
 
-async def test_a_call_that_takes_too_long(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_timeout_is_logged(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     async def handle(record: Record) -> None:
         await asyncio.sleep(20)
 
@@ -194,7 +194,9 @@ async def test_a_call_that_takes_too_long(start: Run, caplog: pytest.LogCaptureF
     ]
 
 
-async def test_a_thread_that_hangs(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_hanging_thread_is_logged_when_it_is_abandoned_and_when_it_ends(
+    start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
     gate = threading.Event()
 
     def handle(record: Record) -> None:
@@ -321,7 +323,7 @@ async def test_a_failed_commit_is_logged_with_the_outcome_of_its_record(
     assert said(caplog) == [text]
 
 
-async def test_a_record_that_was_taken_away(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_lost_record_is_logged(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     begun, gate = asyncio.Event(), asyncio.Event()
 

@@ -333,7 +333,7 @@ async def test_system_exit_in_a_handler_reaches_the_test() -> None:
             await bus.settle()
 
 
-async def test_handlers_that_are_no_coroutines_run_in_threads() -> None:
+async def test_plain_handlers_run_in_threads() -> None:
     threads: set[str] = set()
 
     @subscriber("t", group="g", concurrency=2, ordering="none")
@@ -351,7 +351,7 @@ async def test_handlers_that_are_no_coroutines_run_in_threads() -> None:
         assert threading.main_thread().name not in threads
 
 
-async def test_a_thread_may_have_a_transaction_on_the_loop_consume_its_record() -> None:
+async def test_a_thread_can_consume_its_record_in_a_transaction_on_the_loop() -> None:
     loop = asyncio.get_running_loop()
 
     async def book(record: Record) -> None:

@@ -429,7 +429,7 @@ async def test_an_assignment_during_shutdown_calls_no_hook(start: Run) -> None:
     assert said == [("came", [P0]), ("went", [P0])]
 
 
-async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: Run) -> None:
+async def test_a_stop_waits_for_on_revoked_and_an_abort_does_not(start: Run) -> None:
     gate = asyncio.Event()
 
     async def went(partitions: list[tuple[str, int]]) -> None:
@@ -505,7 +505,7 @@ async def test_on_revoked_follows_an_on_assigned_thread_that_ends_during_shutdow
 
 
 @pytest.mark.parametrize("failing", [False, True])
-async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
+async def test_an_on_assigned_thread_that_fails_during_shutdown_is_not_retried(
     failing: bool, start: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Nor does one that hangs hold up who ends at once."""
@@ -626,7 +626,7 @@ async def test_prune_is_called_now_and_then_with_the_durable_offsets(
 
 @pytest.mark.parametrize("hook", ["x", lambda: None, lambda a, b: None])
 @pytest.mark.parametrize("field", ["on_assigned", "on_revoked", "prune"])
-def test_hooks_that_make_no_sense(field: str, hook: Any) -> None:
+def test_invalid_hooks_are_refused(field: str, hook: Any) -> None:
     with pytest.raises(InvalidArgumentError) as caught:
         options(**{field: hook})
     assert caught.value.metadata["field"] == field

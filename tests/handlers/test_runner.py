@@ -267,7 +267,9 @@ async def test_a_handler_that_returns_a_generator_has_done_nothing(kind: str, st
     assert "returned a generator" in error
 
 
-async def test_a_failure_is_logged_with_its_place(start: Run, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_failure_is_logged_with_its_records_position(
+    start: Run, caplog: pytest.LogCaptureFixture
+) -> None:
     async def handle(record: Record) -> None:
         raise ValueError("bad")
 
@@ -370,7 +372,7 @@ async def test_partitions_in_order(start: Run) -> None:
         assert [offset for p, offset in seen if p == partition] == list(range(partition, 60, 3))
 
 
-async def test_no_more_is_taken_than_there_is_room_for(start: Run) -> None:
+async def test_the_runner_takes_no_more_records_than_its_prefetch(start: Run) -> None:
     gate = asyncio.Event()
 
     async def handle(record: Record) -> None:
@@ -388,7 +390,7 @@ async def test_no_more_is_taken_than_there_is_room_for(start: Run) -> None:
     assert max(connection.asked) == 5
 
 
-async def test_a_busy_handler_lets_the_loop_turn(start: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_busy_handler_yields_to_the_event_loop(start: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner_module, "_TURN", 0.0)
     turns = 0
 
@@ -410,7 +412,7 @@ async def test_a_busy_handler_lets_the_loop_turn(start: Run, monkeypatch: pytest
 # -- calls that do not end ----------------------------------------------------------------------
 
 
-async def test_a_task_past_its_time_is_cancelled(start: Run) -> None:
+async def test_a_task_that_times_out_is_cancelled(start: Run) -> None:
     ended: list[str] = []
 
     async def handle(record: Record) -> None:
@@ -715,7 +717,7 @@ async def test_a_link_that_is_closed_ends_the_run() -> None:
 
 
 @pytest.mark.parametrize("kind", ["async", "thread"])
-async def test_a_handler_that_ends_the_program(kind: str) -> None:
+async def test_system_exit_in_a_handler_ends_the_run_and_releases_queued_records(kind: str) -> None:
     def leave(record: Record) -> None:
         raise SystemExit(3)
 
@@ -790,7 +792,7 @@ class Ledger:
         self.ended.append(f"{name} committed")
 
 
-async def test_a_transaction_for_each_record(start: Run) -> None:
+async def test_each_record_gets_its_own_transaction(start: Run) -> None:
     seen: list[Any] = []
 
     async def pay(order: Order, tx: Any = None) -> None:
@@ -853,7 +855,7 @@ async def test_the_timeout_ends_before_the_commit(start: Run) -> None:
     assert (ledger.ended, connection.outcomes) == (["3 dropped", "1 committed"], {3: "retry"})
 
 
-async def test_the_same_error_from_the_handler_itself_is_a_failure(start: Run) -> None:
+async def test_an_already_settled_error_from_the_handler_itself_is_a_failure(start: Run) -> None:
     async def pay(record: Record) -> None:
         raise AlreadySettledError("of something else")
 
@@ -872,7 +874,7 @@ async def test_exactly_once_needs_transactions() -> None:
 # -- what the connection tells -------------------------------------------------------------------------
 
 
-async def test_lost_and_revoked_records(start: Run) -> None:
+async def test_lost_records_are_dropped_and_revoked_records_released(start: Run) -> None:
     gate = asyncio.Event()
 
     async def handle(record: Record) -> None:
@@ -1020,7 +1022,7 @@ async def test_a_batch_is_one_transaction(start: Run) -> None:
     assert seen == [([1, 2], "tx of 1,2,4"), ([1, 2], "tx of 1,2"), ([1], "tx of 1"), ([2], "tx of 2")]
 
 
-async def test_a_batch_waits_no_longer_than_it_may(start: Run) -> None:
+async def test_a_batch_waits_no_longer_than_max_wait(start: Run) -> None:
     seen: list[int] = []
 
     async def take(records: list[Record]) -> None:
@@ -1042,9 +1044,7 @@ async def test_a_batch_waits_no_longer_than_it_may(start: Run) -> None:
 
 
 @pytest.mark.parametrize("ends", ["timeout", "grace"])
-async def test_a_call_ends_in_time_though_its_batch_could_have_waited_much_longer(
-    ends: str, start: Run
-) -> None:
+async def test_a_long_max_wait_does_not_delay_a_calls_cancellation(ends: str, start: Run) -> None:
     clock = VirtualClock()
     cancelled: list[bool] = []
 
@@ -1072,7 +1072,7 @@ async def test_a_call_ends_in_time_though_its_batch_could_have_waited_much_longe
     assert cancelled
 
 
-async def test_a_transaction_that_the_handler_commits_itself_and_that_is_refused(start: Run) -> None:
+async def test_a_refused_commit_by_the_handler_releases_its_batch(start: Run) -> None:
     class Own:
         open = True
 

@@ -113,7 +113,7 @@ def test_an_object_may_have_any_attributes() -> None:
     assert handler.decode(b'{"id": 1}') == ORDER
 
 
-async def test_objects_and_methods() -> None:
+async def test_callable_objects_methods_and_partials_can_be_handlers() -> None:
     for function in (Callee(), Callee().method, functools.partial(Callee())):
         signature = read(function)
         assert signature.is_async
@@ -128,7 +128,7 @@ def test_a_signature_reports_which_arguments_it_takes() -> None:
     assert read(record_only).payload is None
 
 
-def test_a_transaction_by_its_type(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_transaction_parameter_is_found_by_its_type(monkeypatch: pytest.MonkeyPatch) -> None:
     module = types.ModuleType("holdfast.client.publishing.transaction")
     kind = type("Transaction", (), {"__module__": module.__name__})
     monkeypatch.setitem(sys.modules, module.__name__, module)
@@ -381,7 +381,7 @@ def test_retries_that_make_no_sense(given: dict[str, Any], field: str) -> None:
     assert caught.value.metadata["field"] == field
 
 
-def test_the_group_that_is_asked_for() -> None:
+def test_the_options_become_the_groups_definition() -> None:
     asked = Options(
         topics=("orders", "eu-*"),
         group="billing",
@@ -434,5 +434,5 @@ def test_brokers_accept_the_definition_that_the_options_produce() -> None:
         ({"concurrency": 10, "batch": 10_000}, 100_000),
     ],
 )
-def test_how_many_records_are_held(given: dict[str, Any], capacity: int) -> None:
+def test_the_capacity_follows_from_the_options(given: dict[str, Any], capacity: int) -> None:
     assert Options(topics=("orders",), group="g", **given).capacity == capacity

@@ -97,7 +97,7 @@ async def test_a_process_that_outlives_its_failed_run_is_stuck(monkeypatch):
 
 
 @pytest.mark.parametrize("is_plain", [True, False])
-async def test_hung_calls_in_all_places_make_the_worker_stuck(is_plain, over, caplog, monkeypatch):
+async def test_hung_calls_in_all_slots_make_the_worker_stuck(is_plain, over, caplog, monkeypatch):
     monkeypatch.setattr(loop_watch, "_LONGEST_PAUSE", 0.005)
 
     def in_thread(order):

@@ -36,7 +36,7 @@ def place(headers: dict[str, bytes]) -> tuple[Any, ...]:
     return mark["topic"], mark["part"], mark["off"], mark["append_us"]
 
 
-def test_a_record_is_known_by_its_place_and_time_of_append() -> None:
+def test_a_record_is_identified_by_its_position_and_append_time() -> None:
     assert place({}) == ("redone", 1, 5, 1_000)
     assert place({"traceparent": b"x"}) == ("redone", 1, 5, 1_000)
 

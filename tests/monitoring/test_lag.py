@@ -87,7 +87,7 @@ def test_retention_passes_the_floor() -> None:
     assert (lag(replica).records, lag(replica).oldest_append_us) == (0, 0)
 
 
-def test_bits_over_several_chunks() -> None:
+def test_lag_is_exact_across_several_chunks_of_acks() -> None:
     end = 3 * CHUNK + 100
     replica = replica_of(end)
     open_ = {0, CHUNK - 1, 2 * CHUNK, end - 1}
@@ -107,7 +107,7 @@ def test_the_oldest_unsettled_record_is_found_several_chunks_past_the_start() ->
     assert found.oldest_append_us == T0 + 5_000, "in the last batch"
 
 
-def test_records_that_wait_and_are_parked() -> None:
+def test_lag_counts_retrying_and_parked_records() -> None:
     replica = replica_of(4, 6)
     replica.do(
         settle("g", flow(retries=[item(0), item(1), item(5), item(6, PARK), item(7, PARK, delay_ms=9)]))
@@ -161,7 +161,7 @@ def test_lag_of_an_unread_partition_counts_from_the_start_time() -> None:
         assert lag(replica).records == records, at
 
 
-def test_a_group_that_only_committed_offsets() -> None:
+def test_a_group_with_only_committed_offsets_has_lag() -> None:
     replica = Replica()
     replica.topic("t", 2)
     replica.do(append(1, [(0, 5), (1, 5)]))
@@ -190,7 +190,7 @@ def test_a_topic_that_the_group_no_longer_reads_has_no_lag() -> None:
     assert behind(replica) == [("t", 0, 3)], "it comes back where it was"
 
 
-def test_topics_and_groups_that_are_gone() -> None:
+def test_deleted_topics_and_groups_leave_no_lag() -> None:
     replica = replica_of(5)
     replica.do(commit("g", (1, 0, 2)))
     replica.do(commit("old", (1, 0, 2)))
@@ -204,7 +204,7 @@ def test_topics_and_groups_that_are_gone() -> None:
         behind(replica)
 
 
-def test_a_seek() -> None:
+def test_lag_follows_a_seek() -> None:
     replica = replica_of(10)
     replica.do(settle("g", flow(floor=8, retries=[item(8)])))
     assert (lag(replica).records, lag(replica).retrying) == (2, 1)

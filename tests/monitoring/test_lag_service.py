@@ -110,7 +110,7 @@ async def test_lag_seconds_count_from_the_oldest_record_and_are_never_negative()
         assert (done.lags[0].records, done.lags[0].seconds, done.lags[0].oldest_append_us) == (0, 0.0, 0)
 
 
-async def test_all_groups_but_the_brokers_own() -> None:
+async def test_lag_lists_all_groups_except_internal_ones() -> None:
     async with Served(make_engine()) as served:
         await topic(served, "t", records=1)
         await put(served, "a", "t")

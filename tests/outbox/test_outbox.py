@@ -210,7 +210,7 @@ def test_autocommit_and_foreign_connections_are_refused(tmp_path: Path) -> None:
             outbox.put(object(), "orders", b"v")  # type: ignore[call-overload]
 
 
-def test_numbers_and_names_that_make_no_sense() -> None:
+def test_invalid_options_and_names_are_refused() -> None:
     for given, field in (({"batch": 0}, "batch"), ({"poll": 0}, "poll"), ({"poll": 31}, "poll")):
         with pytest.raises(InvalidArgumentError) as caught:
             Relay(Bus(), SqliteOutbox(), lambda: None, **given)  # type: ignore[arg-type]
@@ -360,9 +360,7 @@ async def test_nothing_overtakes_a_request_that_failed(database: Any) -> None:
     assert bus.stored == values
 
 
-async def test_no_more_is_taken_at_once_than_a_bound_of_bytes(
-    database: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_read_of_rows_is_bounded_in_bytes(database: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rows_module, "TAKE_BYTES", 2_500)
     put(database, *[("orders", b"x" * 1_000) for _ in range(7)], ("orders", b"y" * 9_000))
     connection = database.connect()

@@ -129,7 +129,7 @@ def test_a_retry_is_answered_with_the_first_offsets(replica: Replica) -> None:
     assert replica.dump() == before
 
 
-def test_a_retry_may_be_cut_differently(replica: Replica) -> None:
+def test_a_retry_with_other_batch_boundaries_is_a_duplicate(replica: Replica) -> None:
     replica.do(append(1, [(0, 4)]))
     replica.do(append(1, [(0, 10, 0)], producer=7))
     assert acks(replica.do(append(1, [(0, 3, 4)], producer=7))) == [(0, 8, 3, True)]
@@ -146,7 +146,7 @@ def test_a_retry_older_than_the_remembered_batches_is_still_a_duplicate(replica:
     assert acks(replica.do(append(1, [(0, 4, 36)], producer=7))) == [(0, -1, 4, True)]
 
 
-def test_gaps_and_overlaps(replica: Replica) -> None:
+def test_sequence_gaps_and_overlaps_are_refused(replica: Replica) -> None:
     assert replica.refused(append(1, [(0, 1, 1)], producer=7)) == ("SEQUENCE_GAP", {"expected": "0"})
     replica.do(append(1, [(0, 5, 0)], producer=7))
     assert replica.refused(append(1, [(0, 1, 6)], producer=7)) == ("SEQUENCE_GAP", {"expected": "5"})
@@ -155,7 +155,7 @@ def test_gaps_and_overlaps(replica: Replica) -> None:
     replica.do(append(1, [(0, 1, 5)], producer=7))
 
 
-def test_epochs_fence(replica: Replica) -> None:
+def test_a_newer_epoch_fences_an_older_one(replica: Replica) -> None:
     replica.do(append(1, [(0, 5, 0)], producer=7, epoch=1))
     assert replica.refused(append(1, [(0, 1, 5)], producer=7, epoch=2)) == (
         "SEQUENCE_GAP",
@@ -226,7 +226,7 @@ def test_producers_are_bounded() -> None:
     replica.do(append(topic_id, [(0, 1)]))
 
 
-def test_batches_of_an_entry_may_go_within_the_entry(replica: Replica) -> None:
+def test_a_batch_can_be_trimmed_or_deleted_within_its_own_entry(replica: Replica) -> None:
     applied = replica.run(
         append(1, [(0, 1), (1, 1)]), trim(1, 0, 1), append(1, [(1, 1)]), delete("t"), append(1, [(0, 1)])
     )

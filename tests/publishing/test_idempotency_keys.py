@@ -48,7 +48,7 @@ def repeats(replica: Replica, op: bytes) -> list[tuple[int, int, int, int]]:
     return marked(result)
 
 
-def test_a_repeat_is_answered_with_the_first_place() -> None:
+def test_a_duplicate_gets_the_position_of_the_first_record() -> None:
     replica, topic_id = with_topic()
     assert acks(replica.do(keyed(topic_id, (0, "a"), (1, "bc")))) == [(0, 0, 1, False), (1, 0, 2, False)]
     assert repeats(replica, keyed(topic_id, (1, "c"))) == [(0, 0, 1, 1)]
@@ -76,7 +76,7 @@ def test_records_without_a_key_are_never_repeats() -> None:
     assert marks.count(replica.w) == cursors.marks_of(replica.w, topic_id) == 1
 
 
-def test_keys_of_two_topics_are_apart() -> None:
+def test_keys_of_two_topics_are_independent() -> None:
     replica, one = with_topic()
     other = replica.topic("u", 1, idempotency_ttl_ms=TTL_MS)
     replica.do(keyed(one, (0, "a")))

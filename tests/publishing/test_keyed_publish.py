@@ -91,7 +91,7 @@ def logs(served: Served) -> list[list[bytes]]:
         return stored(reader)
 
 
-async def test_a_repeat_is_answered_with_the_first_place_and_nothing_is_stored() -> None:
+async def test_a_duplicate_gets_the_first_position_and_is_not_stored() -> None:
     async with Served(make_engine()) as served:
         await with_topic(served)
         first = await served.bus.Publish(plain("ab", partition=1))
@@ -390,7 +390,7 @@ async def test_repeats_are_counted() -> None:
     ]
 
 
-async def test_the_leader_tells_how_many_are_known() -> None:
+async def test_only_the_leader_reports_the_number_of_known_keys() -> None:
     engine = make_engine()
     async with Served(engine) as served:
         await with_topic(served)
@@ -462,7 +462,7 @@ PART = st.text("abcdefgh-", min_size=1, max_size=6)
         max_size=12,
     )
 )
-def test_each_key_has_one_place_and_every_answer_names_it(requests: list[bus_pb2.PublishRequest]) -> None:
+def test_each_key_has_one_position_and_every_answer_names_it(requests: list[bus_pb2.PublishRequest]) -> None:
     direct = Direct(SystemClock())
     known: dict[bytes, tuple[int, int]] = {}
     count = 0

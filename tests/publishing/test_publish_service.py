@@ -258,7 +258,7 @@ async def test_stream_takes_malformed_messages_as_failed_requests() -> None:
         assert results[1].response.acks[0].base_offset == 0
 
 
-async def test_ready_results_travel_together() -> None:
+async def test_ready_results_share_a_message() -> None:
     async with Served(make_engine()) as served:
         await with_topic(served)
         served.engine.hold = True

@@ -53,7 +53,7 @@ async def publish(
 
 
 @pytest.mark.parametrize("stream", [False, True])
-async def test_records_of_batches(stream: bool) -> None:
+async def test_traces_map_to_the_records_of_their_batches(stream: bool) -> None:
     traces = [trace(partition=1, index=2, count=1), trace(partition=2, count=4), trace(DROPPED, partition=1)]
     assert await publish(with_batches(1, 3, 4, traces=traces), stream=stream) == [(1, 4, 1), (2, 2, 4)]
 

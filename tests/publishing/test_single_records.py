@@ -32,7 +32,7 @@ async def stored(client, test):
     return records
 
 
-async def test_replays(client, stored):
+async def test_replays_return_single_records_unchanged(client, stored):
     assert sorted(facts([record async for record in client.replay("t")])) == sorted(facts(stored))
     merged = [record async for record in client.replay(["t"], resume="")]
     assert facts(merged) == facts(stored)
@@ -53,7 +53,7 @@ async def test_a_batch_has_one_append_time_unless_the_caller_asks_to_join(client
 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
 @pytest.mark.parametrize(("where", "in_flight"), [(None, 1_000), (None, 7), ("'n' in headers", 1_000)])
-async def test_groups(client, test, stored, ordering, where, in_flight):
+async def test_groups_deliver_single_records_unchanged(client, test, stored, ordering, where, in_flight):
     expected, taken = [it for it in stored if it.headers or not where], []
     definition = GroupDefinition(topics=["t"], ordering=ordering, where=where)
     async with client.join("g", definition, max_in_flight=in_flight) as member:

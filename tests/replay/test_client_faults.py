@@ -71,7 +71,7 @@ async def test_interrupted_replays_do_not_open_the_circuit_of_a_working_broker()
         assert bus.health().circuit_openings == 0
 
 
-async def test_the_end_is_that_of_the_call_even_after_a_break() -> None:
+async def test_a_replay_keeps_its_original_end_after_a_disconnect() -> None:
     async with FakeCluster(2, 1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 60)
         cluster.replay_faults.extend([3])
@@ -189,7 +189,7 @@ async def test_a_replay_raises_when_no_broker_is_left(monkeypatch: pytest.Monkey
         {"time_basis": "wall"},
     ],
 )
-async def test_wrong_places(options: dict[str, object]) -> None:
+async def test_invalid_positions_are_refused(options: dict[str, object]) -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         with pytest.raises(InvalidArgumentError):
             await anext(bus.replay("t", **options))  # type: ignore[arg-type]

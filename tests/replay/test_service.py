@@ -98,7 +98,7 @@ async def test_a_replica_serves_an_end_offset_from_another_replica(follower: Fol
     assert await follower.offsets(end=bus_pb2.Position(offsets=ends)) == list(range(9))
 
 
-async def test_without_a_leader_reads_go_on_and_say_so(follower: Follower) -> None:
+async def test_reads_without_a_leader_continue_and_are_marked_unconfirmed(follower: Follower) -> None:
     follower.engine.answers = False
     for _ in range(3):
         messages = await follower.replay()
@@ -111,7 +111,7 @@ async def test_without_a_leader_reads_go_on_and_say_so(follower: Follower) -> No
         await follower.offsets(linearizable=True)
 
 
-async def test_an_offset_that_is_nowhere_is_refused_for_good(follower: Follower) -> None:
+async def test_an_offset_outside_the_log_is_refused_permanently(follower: Follower) -> None:
     with pytest.raises(OffsetOutOfRangeError):
         await follower.offsets(start=bus_pb2.Position(offset=11))
     follower.engine.answers = False

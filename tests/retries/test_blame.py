@@ -142,7 +142,7 @@ def test_one_loss_makes_no_suspect_of_an_older_record(has_new_leader):
     assert not group.rows().keys() & {0, 1}
 
 
-def test_a_silence_loses_an_extended_record_only_once():
+def test_an_extended_record_counts_as_lost_once_after_a_silence_and_a_crash():
     group = Group()
     member = group.start()
     of = bus_pb2.OffsetRuns(slot=member.slot("t", 0), base=0, runs=[0, 2])
@@ -300,7 +300,7 @@ def test_suspects_keep_the_concurrency_of_their_tenant():
 
 
 @pytest.mark.parametrize(("downtime", "first"), [(60, 1), (200, 0)])
-def test_a_record_that_keeps_killing_yields_to_others_for_a_while(downtime, first):
+def test_a_record_that_keeps_killing_workers_yields_to_others_for_a_while(downtime, first):
     group = Group(records=1, attempts=20)
     for _ in range(3):
         group.lose(group.start())

@@ -28,7 +28,7 @@ def test_members_keep_their_guarantees_with_poison_records(seed: int, guest: str
 
 
 @pytest.mark.slow
-def test_records_kill_their_handlers_and_die_of_it() -> None:
+def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
     """A run in which nobody dies would pass as well."""
     deaths = letters = 0
     attempts: Counter[int] = Counter()
@@ -47,7 +47,7 @@ def test_records_kill_their_handlers_and_die_of_it() -> None:
 
 
 @pytest.mark.slow
-def test_nothing_is_handled_twice_where_once_is_asked_for() -> None:
+def test_the_seeds_cover_at_most_once_deliveries() -> None:
     """A run in which nothing is handed out would pass as well."""
     handed = 0
     for seed in SEEDS:

@@ -38,7 +38,7 @@ async def check_outcome(bus, action):
 
 
 @pytest.mark.slow
-async def test_callers_that_come_once_get_their_suspects_and_a_retry_clears_one(test, bus):
+async def test_one_time_callers_get_their_suspects_and_a_retry_clears_a_suspect(test, bus):
     await define(bus, ordering="none", ack_timeout=5)
     await bus.publish_many("t", range(7))
     for _ in range(2):

@@ -168,7 +168,7 @@ async def test_a_cluster_without_an_administrator_says_how_to_name_one() -> None
         await policy.demand((need,))
 
 
-async def test_refusals_of_one_moment_ask_the_leader_once() -> None:
+async def test_concurrent_refusals_ask_the_leader_once() -> None:
     engine, clock = make_engine(), Clock()
     policy = Policy(engine.store, engine.bridge, Auth(required=True))
     book = TokenBook(engine.store, engine.bridge, clock, offline_s=30)

@@ -80,7 +80,7 @@ def test_many_stars_cost_no_more_than_many_letters() -> None:
     assert time.process_time() - began < 1  # by a regular expression: longer than the universe
 
 
-def test_answers_are_forgotten_before_they_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_of_answers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access_view, "_MAX_ANSWERS", 3)
     rules = Rules([Grant("i", "publish", "t*")])
     for n in range(20):

@@ -98,7 +98,7 @@ def test_a_refused_operation_leaves_no_record() -> None:
     assert OperationRefused("create_topic", "TOPIC_EXISTS") in seen
 
 
-def test_the_trail_outlives_its_own_topic() -> None:
+def test_the_deletion_of_the_audit_topic_is_itself_recorded() -> None:
     replica = Replica()
     replica.do(audited(create("t"), "made t"))
     replica.do(audited(op(delete_topic={"name": AUDIT_TOPIC}), "deleted the trail"))
@@ -115,7 +115,7 @@ def test_a_user_made_audit_topic_takes_records_despite_its_limits() -> None:
     assert [text.strip() for text in trail(replica)] == ["made t", "made u"]
 
 
-def test_there_is_always_room_for_the_topic() -> None:
+def test_the_audit_topic_is_created_even_at_the_limit_of_topics() -> None:
     replica = Replica(StateLimits(max_topics=2, max_partitions=2))
     replica.topic("a")
     replica.topic("b")

@@ -109,7 +109,7 @@ def test_a_check_fails_when_it_is_not_allowed(bus: Bus, capsys: pytest.CaptureFi
     assert json.loads(found)["allowed"] is False
 
 
-def test_a_token_is_all_there_is_on_standard_output(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
+def test_standard_output_has_only_the_token(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["auth", "token", "create", "billing", "--expires", "90d", "--note", "invoices"]) == 0
     printed = capsys.readouterr()
     assert printed.out == f"{TOKEN}\n"
@@ -141,7 +141,7 @@ def test_a_token_that_could_not_be_printed_is_revoked(bus: Bus, monkeypatch: pyt
     ("text", "end"),
     [("12h", timedelta(hours=12)), ("2030-01-31", datetime(2030, 1, 31, tzinfo=UTC))],
 )
-def test_ends_of_tokens(text: str, end: Any, bus: Bus) -> None:
+def test_expires_accepts_durations_and_dates(text: str, end: Any, bus: Bus) -> None:
     assert run(["auth", "token", "create", "billing", "--expires", text]) == 0
     assert bus.done[0][1] == end
 

@@ -147,7 +147,7 @@ def test_a_replaced_key_keeps_its_mode(authority: Authority, tmp_path: Path) -> 
         ("[fd00::5]", x509.IPAddress(ipaddress.ip_address("fd00::5"))),
     ],
 )
-def test_hosts(text: str, name: x509.GeneralName) -> None:
+def test_hosts_become_certificate_names(text: str, name: x509.GeneralName) -> None:
     assert to_name(text) == name
 
 

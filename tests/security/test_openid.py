@@ -93,13 +93,13 @@ async def test_a_token_names_its_caller(accounts: Accounts) -> None:
         ({"email_verified": "false"}, "email is not verified"),
     ],
 )
-async def test_claims_that_do_not_count(accounts: Accounts, claims: dict[str, Any], said: str) -> None:
+async def test_invalid_claims_are_refused(accounts: Accounts, claims: dict[str, Any], said: str) -> None:
     issuer = Issuer(AUTH, Clock(), accounts.fetch)
     with pytest.raises(UnauthenticatedError, match=said):
         await issuer.identify(accounts.sign(**claims))
 
 
-async def test_signatures_of_others_and_of_other_kinds(accounts: Accounts) -> None:
+async def test_foreign_keys_and_other_algorithms_are_refused(accounts: Accounts) -> None:
     issuer = Issuer(AUTH, Clock(), accounts.fetch)
     stranger = Accounts()
     with pytest.raises(UnauthenticatedError, match="ignature"):

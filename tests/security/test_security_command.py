@@ -79,7 +79,7 @@ def test_wrong_usage(arguments: list[str], tmp_path: Path, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("name", ["Ada Löwe/7", "..", ".hidden", "a%2fb", "-", "*"])
-def test_any_name_finds_its_folder_again(made: Path, name: str) -> None:
+def test_any_client_name_maps_to_a_safe_folder(made: Path, name: str) -> None:
     directory = CertificateDirectory(made)
     entry = directory.issue_client(name)
     assert entry.folder.parent == made / "clients"
@@ -143,7 +143,7 @@ def test_show_names_the_problem_of_each_certificate(made: Path, capsys: pytest.C
         assert words in found[name][0]
 
 
-def test_show_takes_files_of_others(made: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_accepts_a_folder_or_a_certificate_file(made: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert shown(made / "brokers" / "n1", capsys).keys() == {"n1"}
     assert shown(made / "authority" / "ca.crt", capsys).keys() == {"Holdfast"}
     for path, words in ((made / "none", "No such file"), (made / "clients" / ".gitignore", "no certificate")):

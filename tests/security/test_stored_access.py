@@ -26,7 +26,7 @@ def shown(replica: Replica) -> list[str]:
     return [f"{grant.identity} {grant.action} {grant.pattern}" for grant in read_grants(replica.w)]
 
 
-def test_grants_come_and_go() -> None:
+def test_grants_are_added_and_removed() -> None:
     replica = Replica()
     replica.do(allow("zoe manage *", "billing publish orders.*", "billing consume topic:orders.eu"))
     replica.do(allow("billing consume orders.eu"))

@@ -5,7 +5,7 @@ from holdfast.storage.definitions import Kind
 from holdfast.storage.memory_store import MemoryStore
 
 
-def test_kinds_have_names_of_their_own():
+def test_each_kind_of_definition_has_its_own_names():
     w = MemoryStore().writer()
     for name in ("b", "a", "ab"):
         definitions.write(w, Kind.SCHEDULE, name, b"schedule")

@@ -92,6 +92,6 @@ def test_a_batch_that_is_missing_is_found(store: Store, missing: int) -> None:
         recompute_digest(w, 1, 0)
 
 
-def test_a_partition_that_is_not_there(store: Store) -> None:
+def test_the_digest_of_a_missing_partition_raises(store: Store) -> None:
     with pytest.raises(StorageError, match="no partition 3 of topic 1"):
         recompute_digest(store.writer(), 1, 3)

@@ -99,7 +99,7 @@ def test_a_copy_during_which_the_node_was_started_or_stopped_is_refused(tmp_path
         start(copy)
 
 
-def test_a_lock_of_an_earlier_release_says_nothing(tmp_path: Path) -> None:
+def test_a_lock_file_of_an_earlier_release_does_not_block_a_copy(tmp_path: Path) -> None:
     killed(tmp_path / "live")
     shutil.copytree(tmp_path / "live", tmp_path / "copy")
     (tmp_path / "copy" / "LOCK").write_text("4711")

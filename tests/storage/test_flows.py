@@ -144,7 +144,7 @@ def test_empty_rows_are_deleted() -> None:
     assert (cursors.sweep_at(w), cursors.marks_of(w, 1)) == (b"", 0)
 
 
-def test_cursors_and_counts() -> None:
+def test_the_sweep_cursor_and_mark_counts_are_stored() -> None:
     w = MemoryStore().writer()
     cursors.set_sweep(w, b"there")
     cursors.add_marks(w, 1, 2)

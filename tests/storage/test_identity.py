@@ -133,7 +133,7 @@ def test_a_data_directory_admits_one_process_at_a_time(tmp_path: Path) -> None:
     reopen(tmp_path).close()
 
 
-def test_a_crash_while_setting_up_is_begun_again(tmp_path: Path) -> None:
+def test_an_interrupted_setup_starts_again(tmp_path: Path) -> None:
     reopen(tmp_path).close()
     (tmp_path / "CURRENT").unlink()
     (tmp_path / "env-000002").mkdir()
@@ -191,7 +191,7 @@ def test_an_environment_without_identity_is_refused(tmp_path: Path) -> None:
         reopen(tmp_path)
 
 
-def test_the_folder_above_a_data_directory_points_to_it(tmp_path):
+def test_opening_the_parent_of_a_data_directory_suggests_that_directory(tmp_path):
     (tmp_path / "data").mkdir()
     with pytest.raises(DataDirectoryError, match=r"did you mean .*data\?"), open_existing(tmp_path):
         pass

@@ -117,7 +117,7 @@ def exported(store: Store, chunk_bytes: int = 1 << 20) -> list[bytes]:
         return list(snapshot.export(r, chunk_bytes=chunk_bytes))
 
 
-def test_a_replica_from_a_snapshot(node_store: NodeStore) -> None:
+def test_a_snapshot_restores_a_working_replica(node_store: NodeStore) -> None:
     source, target = node_store("n1"), node_store("n2")
     fill(source)
     w = target.writer()
@@ -197,7 +197,7 @@ def test_a_snapshot_of_an_unknown_level_is_refused(node_store: NodeStore) -> Non
         assert everything(r) == before
 
 
-def test_an_empty_store_travels_too(node_store: NodeStore) -> None:
+def test_a_snapshot_of_an_empty_store_installs(node_store: NodeStore) -> None:
     source, target = node_store("n1"), node_store("n2")
     importer = Importer(target)
     importer.feed(b"".join(exported(source)))
@@ -206,7 +206,7 @@ def test_an_empty_store_travels_too(node_store: NodeStore) -> None:
         assert journal.read_meta(r) == journal.RaftMeta(0, None, 1, 1, 1, 0, 1)
 
 
-def test_discarding_leaves_the_store(node_store: NodeStore) -> None:
+def test_discarding_an_import_leaves_the_store_unchanged(node_store: NodeStore) -> None:
     source, target = node_store("n1"), node_store("n2")
     fill(source)
     fill(target, entries=5)

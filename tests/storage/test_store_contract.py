@@ -43,7 +43,7 @@ def test_get_put_delete(store: Store) -> None:
         assert r.get(T, b"x" * 600) is None
 
 
-def test_tables_are_apart(store: Store) -> None:
+def test_tables_are_independent(store: Store) -> None:
     w = store.writer()
     for table in Table:
         w.put(table, b"k", table.value.encode())

@@ -48,7 +48,7 @@ def test_topic_names_and_ids_map_one_to_one(store: Store) -> None:
         topics.write(w, topic(1, "b"))
 
 
-def test_producers_keep_the_last_eight(store: Store) -> None:
+def test_a_producer_row_keeps_its_last_eight_batches(store: Store) -> None:
     w = store.writer()
     assert producers.read(w, 1, 0, 7) is None
     fresh = ProducerRow(0, -1, 5)
@@ -80,7 +80,7 @@ def test_producer_expiry_is_bounded_and_wraps_around(store: Store) -> None:
     assert producers.expire(w, 100, limit=0) == 0
 
 
-def test_producers_of_a_dropped_partition_go(store: Store) -> None:
+def test_producers_of_a_dropped_partition_are_deleted(store: Store) -> None:
     w = store.writer()
     for partition in (0, 1, 2):
         for i in range(5):

@@ -166,7 +166,7 @@ def test_the_release_that_knows_a_new_table_is_named(
         opened(copy)
 
 
-def test_a_commit_of_another_process_is_no_reason_to_wait_for_ever(store: LmdbStore) -> None:
+def test_a_commit_by_another_process_raises_instead_of_hanging(store: LmdbStore) -> None:
     store.writer().put(T, b"k", b"v")
     store.commit()
     with store._side.environment.env.begin(write=True) as txn:
@@ -236,7 +236,7 @@ def test_persisted_writes_survive_a_close(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_log_of_a_commit_that_is_gone_is_refused(store: LmdbStore, tmp_path: Path) -> None:
+def test_a_log_whose_commit_is_missing_is_refused(store: LmdbStore, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     shutil.copytree(store.path, copy)
     store.writer().put(T, b"k", b"v")
@@ -428,7 +428,7 @@ def test_the_file_has_its_size_from_the_start(store: LmdbStore) -> None:
 
 
 @pytest.mark.slow
-def test_readers_see_one_moment_whatever_the_writer_does(store: LmdbStore) -> None:
+def test_readers_see_a_consistent_state_during_writes(store: LmdbStore) -> None:
     """Shows, records and commits beside threads that read: all rows of a moment, or none."""
     stop = threading.Event()
     broken: list[str] = []

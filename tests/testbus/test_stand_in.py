@@ -152,7 +152,7 @@ async def test_members_of_the_program_are_killed() -> None:
         assert (test.members, test.calls("billing")) == ([totals], [])
 
 
-async def test_a_program_without_handlers() -> None:
+async def test_run_raises_in_a_program_without_handlers() -> None:
     bus = holdfast.connect("broker.invalid:7450")
     async with TestBus(bus) as test:
         with pytest.raises(FailedPreconditionError, match="no handlers"):
@@ -181,7 +181,7 @@ async def test_an_open_client_is_left_alone() -> None:
         shop.bus.publish("orders", b"")
 
 
-async def test_a_wrong_client() -> None:
+async def test_an_argument_that_is_no_client_is_refused() -> None:
     with pytest.raises(InvalidArgumentError, match="str"):
         TestBus("broker.invalid:7450")  # type: ignore[arg-type]
 

@@ -231,7 +231,7 @@ def test_an_undecided_transaction_keeps_its_leases(ordering: int) -> None:
     assert world.settled() == {0}
 
 
-def test_a_group_is_not_forgotten_under_a_transaction() -> None:
+def test_a_group_stays_loaded_during_a_transaction() -> None:
     world, a = one(NONE)
     claim = world.leader.claim(consumed(a, A))
     a.disconnect(orderly=True)
@@ -391,7 +391,7 @@ def test_a_claim_on_undelivered_records_is_refused() -> None:
         world.leader.claim(message)
 
 
-def test_a_goodbye_waits_for_the_transaction() -> None:
+def test_a_leave_waits_for_the_members_transaction() -> None:
     world, a = one(NONE)
     claim = world.leader.claim(consumed(a, A))
     session = a.session
@@ -405,7 +405,7 @@ def test_a_goodbye_waits_for_the_transaction() -> None:
 
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("applied", [True, False])
-def test_a_transaction_under_way_while_its_group_begins_anew(applied: bool, known: bool) -> None:
+def test_a_transaction_in_flight_survives_a_reload_of_its_group(applied: bool, known: bool) -> None:
     world, a = one()
     claim = world.leader.claim(consumed(a, A))
     ended = consumed(a, B)

@@ -252,7 +252,7 @@ async def test_a_timeout_is_an_unknown_outcome_only_if_a_try_may_have_committed(
                 tx.publish("a", b"1")
 
 
-async def test_a_member_names_its_leases_anew_after_a_change_of_leader() -> None:
+async def test_a_retry_uses_the_new_leases_after_a_leader_change() -> None:
     member = Member()
     member.leases = {5: 2, 6: 2, 9: 3}
     connection = Scripted(

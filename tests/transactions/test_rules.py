@@ -249,7 +249,7 @@ def test_a_repeat_is_recognised_until_keep_ms_ends(replica: Replica) -> None:
     assert cursors.marks_of(replica.w, TRANSACTIONS) == marks.count(replica.w) == 1
 
 
-def test_a_repeat_within_one_entry(replica: Replica) -> None:
+def test_a_repeat_within_one_entry_is_stored_once(replica: Replica) -> None:
     op = transaction(1, [(2, {0: [b"x"]})])
     applied = replica.run(op, op)
     assert [result.transact.repeated_call for result in applied.results] == [False, True]
@@ -325,7 +325,7 @@ def test_consuming_too_far_ahead_of_the_floor_is_refused() -> None:
 # -- hidden groups -------------------------------------------------------------
 
 
-def test_a_hidden_group_comes_with_its_first_record() -> None:
+def test_a_hidden_group_is_created_by_its_first_consumed_record() -> None:
     events: list[object] = []
     replica = prepared(Replica(StateLimits(max_groups=2), events.append))
     replica.do(transaction(1, consume=[("_dead/a", {(1, 0): {1}, (1, 1): {0}})]))

@@ -410,7 +410,7 @@ async def test_known_keys_are_left_out_and_the_rest_is_done(node: Node) -> None:
     assert again.appends == answer.appends, "also what was a repeat at the first call is one again"
 
 
-async def test_only_repeats_are_answered_without_an_entry(node: Node) -> None:
+async def test_a_transaction_with_only_duplicate_keys_stores_nothing(node: Node) -> None:
     await node.transact(appends=[plain("keyed", record(b"1", b"a"), keys=[b"x1"])])
     before = node.engine.index
     answer = await node.transact(appends=[plain("keyed", record(b"1", b"a"), keys=[b"x1"])])
@@ -491,7 +491,7 @@ async def test_a_message_that_does_not_parse(node: Node) -> None:
     assert caught.value.reason == "INVALID_ARGUMENT"
 
 
-async def test_by_session_only_the_leader_answers(node: Node) -> None:
+async def test_a_transaction_with_a_session_needs_the_leader(node: Node) -> None:
     progress = node.engine.progress()
 
     node.engine.bridge.report((), msgspec.structs.replace(progress, role=Role.FOLLOWER, leader_id=None))

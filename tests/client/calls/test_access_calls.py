@@ -34,7 +34,7 @@ class Asked(AccessCalls):
         return self.answer
 
 
-async def test_grants_in_the_words_of_users() -> None:
+async def test_grants_are_converted_to_and_from_the_wire() -> None:
     wire = access_pb2.Grant(identity="billing", action=access_pb2.ACTION_CONSUME, pattern="orders.*")
     bus = Asked(access_pb2.ListGrantsResponse(grants=[wire]))
     await bus.allow("billing", "consume", "orders.*")

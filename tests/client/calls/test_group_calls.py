@@ -60,7 +60,7 @@ async def test_a_deletion_that_may_have_been_done_is_done() -> None:
     await Asked([gone], uncertain=True).delete_group("g")
 
 
-async def test_records_that_wait_come_by_pages() -> None:
+async def test_retries_are_fetched_in_pages() -> None:
     # A page may hold fewer than asked for, or none, and not be the last one.
     bus = Asked([page(0, 1000, more=True), page(1000, 0, more=True), page(1000, 3, more=False)])
     assert [record.offset for record in await bus.retries("g", parked=True)] == list(range(1003))

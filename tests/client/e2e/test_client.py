@@ -60,7 +60,7 @@ async def test_publish_replay_consume() -> None:
             assert record.value == b"new"
 
 
-async def test_places_and_times() -> None:
+async def test_a_replay_accepts_offsets_and_times() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("t", partitions=2)
         day = datetime(2013, 7, 4, tzinfo=UTC)

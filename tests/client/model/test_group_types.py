@@ -33,7 +33,7 @@ def test_a_definition_sets_only_the_given_fields() -> None:
     assert from_definition(bus_pb2.GroupDefinition()) == holdfast.GroupDefinition(topics=(), patterns=())
 
 
-def test_every_field() -> None:
+def test_every_field_is_converted() -> None:
     at = datetime(2026, 11, 23, 12, tzinfo=UTC)
     message = to_definition(
         holdfast.GroupDefinition(
@@ -76,7 +76,7 @@ def test_rates_of_tenants(rate: Any, records: int, seconds: int, shown: Any) -> 
 
 
 @pytest.mark.parametrize("rate", [0, -1, True, 1.5, "0/s", "10/x", "/s", "1/0s", "1/2d", "", "1" * 50])
-def test_rates_that_cannot_be(rate: Any) -> None:
+def test_invalid_rates_are_refused(rate: Any) -> None:
     with pytest.raises(InvalidArgumentError, match="tenant_rate"):
         to_definition(holdfast.GroupDefinition(fair_by="tenant", tenant_rate=rate))
 
@@ -108,7 +108,7 @@ definitions = st.builds(
 
 
 @given(definitions)
-def test_a_definition_comes_back(definition: holdfast.GroupDefinition) -> None:
+def test_a_definition_round_trips(definition: holdfast.GroupDefinition) -> None:
     assert from_definition(to_definition(definition)) == definition
 
 
@@ -136,12 +136,12 @@ def test_an_invalid_definition_names_its_field(fields: dict[str, Any], field: st
     assert caught.value.metadata["field"] == field
 
 
-def test_a_definition_is_asked_for() -> None:
+def test_a_dict_is_refused_as_a_definition() -> None:
     with pytest.raises(InvalidArgumentError):
         to_definition({"topics": ["t"]})  # type: ignore[arg-type]
 
 
-def test_a_record_that_waits() -> None:
+def test_a_retrying_record_is_converted_from_its_message() -> None:
     at = datetime(2026, 11, 23, tzinfo=UTC)
     us = int(at.timestamp()) * 1_000_000
     message = groups_pb2.Retry(

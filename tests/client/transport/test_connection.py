@@ -91,7 +91,7 @@ async def test_the_client_discovers_all_brokers_from_one_endpoint() -> None:
 
 
 @pytest.mark.slow
-async def test_a_client_at_rest_follows_members_that_come_and_go() -> None:
+async def test_an_idle_client_follows_changes_of_the_brokers() -> None:
     async with FakeCluster(3) as cluster:
         first, second, third = cluster.nodes
         cluster.nodes = [first]
@@ -118,7 +118,7 @@ async def test_discovery_can_be_switched_off() -> None:
         assert list(await bus.statuses()) == [cluster.endpoints[1]]
 
 
-async def test_calls_are_repeated_elsewhere() -> None:
+async def test_calls_are_retried_on_another_broker() -> None:
     async with FakeCluster(2) as cluster, holdfast.connect(cluster.endpoints) as bus:
         cluster.call_faults.extend([NoLeaderError("no"), OutcomeUnknownError("?"), UnavailableError("no")])
         await bus.create_topic("t")
@@ -164,7 +164,7 @@ async def test_the_call_after_a_storage_error_goes_to_another_broker() -> None:
         assert bus._connected.address != damaged
 
 
-async def test_no_leader() -> None:
+async def test_the_search_for_a_leader_raises_when_there_is_none() -> None:
     async with FakeCluster(2) as cluster:
         connection = Connection(cluster.endpoints, ClientOptions())
         await connection.start()
@@ -257,7 +257,7 @@ def test_backoff_grows_is_bounded_and_jittered() -> None:
     assert backoff.after(gone) == pytest.approx(0.05)
 
 
-def test_a_broker_without_room_is_not_asked_before_its_time() -> None:
+def test_backoff_obeys_a_brokers_retry_delay_up_to_a_bound() -> None:
     for jitter, most in ((0.0, 1.0), (1.0, 1.5)):
         backoff = Backoff(0.01, 0.1, jitter=lambda jitter=jitter: jitter)
         assert backoff.after(OverloadedError("full", retry_after_ms=2_000)) == pytest.approx(2 * most)

@@ -29,7 +29,7 @@ def home(tmp_path: Path) -> dict[str, str]:
     return environment
 
 
-def test_without_anything_it_is_this_machine(tmp_path: Path) -> None:
+def test_the_default_target_is_this_machine(tmp_path: Path) -> None:
     nowhere = {"HOME": str(tmp_path)}
     assert find(Target(), None, nowhere).endpoints == list(LOCAL)
     token = find(Target(), None, nowhere | {"HOLDFAST_TOKEN_FILE": "t"})
@@ -60,7 +60,9 @@ def test_a_certificate_and_a_token_are_not_mixed(home: dict[str, str]) -> None:
     assert (found.token_file, found.cert) == ("/test/token", None)
 
 
-def test_an_empty_argument_is_no_missing_one(home: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_empty_argument_is_refused_and_not_treated_as_missing(
+    home: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """``ca=os.environ.get("CA", "")`` must not end in plain text."""
     monkeypatch.setenv("XDG_CONFIG_HOME", home["XDG_CONFIG_HOME"])
     for given in ({"ca": ""}, {"token": ""}):
@@ -81,7 +83,7 @@ def test_connect_finds_the_context(home: dict[str, str], monkeypatch: pytest.Mon
         holdfast.connect(context="pord")
 
 
-def test_the_file_is_for_its_owner(home: dict[str, str]) -> None:
+def test_the_context_file_is_private_to_its_owner(home: dict[str, str]) -> None:
     file = ContextFile.of(home).path
     assert file is not None
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -91,7 +93,7 @@ def test_the_file_is_for_its_owner(home: dict[str, str]) -> None:
         ContextFile.of(home).read()
 
 
-def test_a_link_to_the_file_stays_one(home: dict[str, str], tmp_path: Path) -> None:
+def test_a_change_keeps_a_symbolic_link_to_the_file(home: dict[str, str], tmp_path: Path) -> None:
     file = ContextFile.of(home).path
     assert file is not None
     kept = file.rename(tmp_path / "kept.json")

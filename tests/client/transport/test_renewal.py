@@ -159,7 +159,7 @@ async def test_an_open_client_waits_a_bounded_time_for_a_late_token(
             await holdfast.connect(cluster.endpoints, ca=tmp_path / "ca", token_file=file).start()
 
 
-def test_half_of_a_renewal_is_not_used(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_half_written_renewal_is_not_used(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     authority = Authority.create()
     old, new = authority.issue_client("a"), authority.issue_client("a")
     mine = old.write(tmp_path / "me")

@@ -75,7 +75,7 @@ def test_abandoned_calls_leave_no_debt_in_the_retry_budget() -> None:
     assert max(waits) <= 5.0
 
 
-def test_a_broker_that_fails_is_left_alone_longer_each_time() -> None:
+def test_a_failing_broker_is_avoided_for_longer_each_time() -> None:
     clock = ManualClock()
     breaker = CircuitBreaker(3, clock, jitter=lambda: 1.0)
     pauses = []
@@ -99,7 +99,7 @@ def test_a_broker_that_fails_is_left_alone_longer_each_time() -> None:
     assert breaker.admits()  # failures in a row count
 
 
-async def test_a_leader_that_leaves_the_cluster_while_it_is_looked_for() -> None:
+async def test_the_search_copes_with_a_leader_that_leaves_the_cluster() -> None:
     connection = Connection("127.0.0.1:1", ClientOptions())
     gone = Endpoint("127.0.0.1:2", REAL.channel, REAL.credentials(ClientOptions()))
     assert await connection._or_follower(gone, 1.0) is gone
@@ -117,7 +117,7 @@ async def test_reading_the_address_does_not_change_the_circuit_breakers() -> Non
     assert [connection._breakers[each].until for each in (first, second)] == pauses
 
 
-def test_a_broker_is_never_left_alone_without_a_limit() -> None:
+def test_a_breaker_with_a_limit_of_zero_never_opens() -> None:
     breaker = CircuitBreaker(0, ManualClock(), jitter=lambda: 1.0)
     for _ in range(100):
         breaker.failed()

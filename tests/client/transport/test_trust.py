@@ -92,7 +92,7 @@ async def test_a_certificate_or_a_token_authenticates_the_caller(world: Certific
             await holdfast.connect(cluster.endpoints, ca=world.me / "ca.crt", token=tokens.make()).start()
 
 
-async def test_the_wrong_port(world: Certificates) -> None:
+async def test_the_error_for_a_wrong_port_names_the_right_one(world: Certificates) -> None:
     token = {"ca": world.me / "ca.crt", "token": tokens.make()}
     async with world.token_port() as cluster:
         port = int(cluster.endpoints[0].rpartition(":")[2])
@@ -117,7 +117,7 @@ async def test_the_wrong_port(world: Certificates) -> None:
             assert f":{port + above}" in said
 
 
-async def test_the_port_between_brokers(world: Certificates) -> None:
+async def test_the_error_for_the_peer_port_names_the_client_port(world: Certificates) -> None:
     folder = world.broker.write(world.folder / "broker")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=folder / "ca.crt")
     context.load_cert_chain(folder / "tls.crt", folder / "tls.key")
@@ -162,7 +162,9 @@ async def test_a_broker_certificate_that_the_client_refuses(world: Certificates)
                 raise TlsError(said)
 
 
-async def test_only_the_name_is_wrong(world: Certificates, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_error_for_a_wrong_host_name_lists_the_valid_names(
+    world: Certificates, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("holdfast.certificates.authority._OWN_MACHINE", ())
     issued = world.authority.issue_broker("n1", ["bus.example.com"])
     async with FakeCluster(credentials=server_credentials(issued)) as cluster:

@@ -133,7 +133,7 @@ def test_an_at_most_once_record_stays_open_until_it_is_taken() -> None:
     assert (handed.open, handed.lost) == (0, [])
 
 
-def test_ack_through_takes_all_up_to_a_record() -> None:
+def test_ack_through_acks_all_records_up_to_the_given_one() -> None:
     handed = member(in_order=True)
     handed.hand(1, 1, [0, 1, 2])
     handed.hand(1, 2, [3, 4])
@@ -223,7 +223,7 @@ def test_a_redelivered_open_record_counts_once() -> None:
     assert handed.open == 0
 
 
-def test_a_failed_key_leaves_the_others_alone() -> None:
+def test_a_failed_key_does_not_affect_other_keys() -> None:
     handed = member()
     handed.hand(1, 1, [0, 1, 2])
     assert handed.nack(0, 1, Verdict(Outcome.PARK, "later", 0.5))
@@ -427,7 +427,7 @@ def test_a_record_whose_ack_was_too_late_is_acked_on_redelivery() -> None:
     begin(handed, 1, 0)
 
 
-def test_a_late_ack_that_is_refused_again_does_not_let_its_record_begin() -> None:
+def test_a_record_whose_late_ack_is_refused_again_is_not_handled_twice() -> None:
     handed = member()
     for lease in (1, 2):
         partition = handed.hand(1, lease, [0])
@@ -512,7 +512,7 @@ def acked(of: bus_pb2.OffsetRuns) -> list[int]:
         ("\u20ac" * 200, "\u20ac" * 66),
     ],
 )
-def test_any_error_can_be_sent(error: str, said: str) -> None:
+def test_any_error_text_can_be_encoded_in_a_nack(error: str, said: str) -> None:
     handed = member()
     handed.hand(1, 5, [0])
     begin(handed, 1, 0)

@@ -53,7 +53,9 @@ async def test_a_frozen_member_ignores_an_assignment_from_a_replaced_leader() ->
     assert told == []
 
 
-async def test_a_member_whose_broker_is_silent_asks_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_asks_other_brokers_for_the_leader_when_its_broker_is_silent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
     member = Member()
     member.link.connection, member.link._server = Mock(), "silent:1"
@@ -74,7 +76,7 @@ async def test_a_reconnecting_member_says_that_it_was_welcomed_before() -> None:
     assert member.greet().welcomed
 
 
-async def test_an_ack_where_a_transaction_is_needed_leaves_the_record_as_it_was() -> None:
+async def test_an_ack_in_an_exactly_once_group_raises_and_keeps_the_lease() -> None:
     member = Member()
     member.connect(0, semantics=bus_pb2.SEMANTICS_EXACTLY_ONCE)
     member.hand(0, 4)
@@ -101,7 +103,7 @@ async def test_take_refuses_a_limit_below_one(limit: int) -> None:
     assert refused.value.metadata["field"] == "limit"
 
 
-async def test_a_refusal_names_its_partition_though_that_has_gone() -> None:
+async def test_a_refusal_names_its_partition_even_after_a_revocation() -> None:
     told: list[SubscriptionEvent] = []
     member = Member(told.append)
     member.connect(0, 1)

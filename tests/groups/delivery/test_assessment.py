@@ -37,7 +37,7 @@ def gauges_after(world, client, seconds):
 
 
 @pytest.mark.parametrize(("declared", "seconds"), [({}, 200), ({"call_timeout_ms": 900_000}, 900)])
-def test_a_record_runs_until_its_time_is_over(declared, seconds):
+def test_a_record_counts_as_running_until_its_declared_time_ends(declared, seconds):
     world, client = start(b"ada", **declared)
     assert gauges_after(world, client, seconds) == (1, 0, False)
     assert gauges_after(world, client, 200) == (0, 1, True)

@@ -134,7 +134,7 @@ def test_a_hot_key_is_found_among_undelivered_records(fair_by):
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_a_key_of_one_partition_is_not_taken_for_that_of_all(ordering):
+def test_a_key_that_dominates_one_partition_is_not_the_groups_bottleneck(ordering):
     world, _ = group(partitions=4, credits=2, concurrency=2, ordering=ordering)
     for partition in range(4):
         world.publish("t", partition, *[b"%d" % n for n in range(90)])
@@ -206,7 +206,7 @@ def test_members_ask_for_no_records():
     assert cause(world) == "DELIVERY"
 
 
-def test_how_fast_records_are_handled():
+def test_the_diagnosis_measures_rate_and_time_per_record():
     world, (client,) = group(credits=4, concurrency=4, ordering=NONE)
     world.publish("t", 0, *[b""] * 1_000)
     world.run()

@@ -71,7 +71,7 @@ def test_releases_and_refused_acks_count_as_no_failures() -> None:
     assert counted(world) == {"released": 1}
 
 
-def test_silence_death_and_the_last_attempt() -> None:
+def test_silences_deaths_and_dead_letters_are_counted() -> None:
     world, a = one(ack_timeout_ms=5_000, retry=bus_pb2.RetryPolicy(max_attempts=1))
     a.ack(A, B, C)
     world.events.clear()

@@ -49,7 +49,7 @@ def test_a_hundred_members_that_start_together_cost_a_handful_of_entries() -> No
     assert len(world.proposed) <= 4
 
 
-def test_a_member_that_defines_nothing() -> None:
+def test_a_member_without_a_definition_creates_or_joins_the_group() -> None:
     world = World()
     a = Client(world, "a", topics=["t"])
     world.run()
@@ -131,7 +131,7 @@ def test_the_new_ordering_of_an_empty_group_applies_to_its_partitions(ordering: 
     assert (b.seen, c.seen) == ([("t", 0, 1)], [("t", 0, 3 if ordering == KEY else 2)])
 
 
-def test_a_topic_that_is_not_there() -> None:
+def test_a_missing_topic_refuses_the_join_until_it_is_created() -> None:
     world = World()
     a = Client(world, "a", definition=definition(["t", "missing"]))
     world.run()
@@ -334,7 +334,7 @@ def test_an_idle_group_costs_nothing() -> None:
     assert not world.leader.reads([(1, 0)])
 
 
-def test_a_member_that_wants_to_be_asked_lets_a_partition_go_itself() -> None:
+def test_a_member_with_a_revoke_hook_confirms_the_hand_over_itself() -> None:
     world = World({"t": 2})
     a = Client(world, "a", definition=definition(), lets_go=True)
     world.run()
@@ -562,7 +562,9 @@ def test_a_topic_that_comes_later_is_read_from_its_first_record() -> None:
         (NONE, bus_pb2.SEMANTICS_AT_MOST_ONCE),
     ],
 )
-def test_rows_that_show_a_change_before_its_answer_comes(ordering: int, semantics: int) -> None:
+def test_records_are_delivered_once_if_rows_are_visible_before_the_answer(
+    ordering: int, semantics: int
+) -> None:
     world = World({"a1": 1})
     asked = definition((), patterns=["a*"], ordering=ordering, semantics=semantics)
     client = Client(world, "c", definition=asked, credits=2)
@@ -736,7 +738,7 @@ def test_a_group_that_is_recreated_during_a_join_starts_from_the_beginning(order
     assert world.floor() == 1
 
 
-def test_a_deleted_topic_that_matched_a_pattern_is_read_no_more() -> None:
+def test_a_deleted_topic_that_matched_a_pattern_is_no_longer_read() -> None:
     world = World({"a1": 1, "a2": 1})
     client = Client(world, "c", definition=bus_pb2.GroupDefinition(patterns=["a?"]))
     world.run()
@@ -831,7 +833,9 @@ def test_a_members_expiry_still_happens_after_an_exception_in_tick(monkeypatch: 
     assert world.members() == [], "its grace is over"
 
 
-def test_a_fault_in_one_group_keeps_no_other_from_its_topics(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exception_in_one_group_does_not_hide_new_topics_from_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world = World({"a1": 1})
     patterns = bus_pb2.GroupDefinition(patterns=["a*"])
     first = Client(world, "c", definition=patterns)

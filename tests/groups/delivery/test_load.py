@@ -35,7 +35,7 @@ def test_a_delivery_counts_as_a_whole_until_all_of_it_is_settled() -> None:
     assert not load.full(0)
 
 
-def test_an_application_that_took_all_may_have_more() -> None:
+def test_a_member_that_has_taken_all_its_records_may_get_more() -> None:
     load = Load(100)
     load.sent(1, 100)
     load.taken()

@@ -62,7 +62,7 @@ def test_a_member_that_returns_too_late_loses_its_seat_and_records() -> None:
     assert members.empty
 
 
-def test_an_announced_reconnection_keeps_seat_and_records_only_once() -> None:
+def test_an_announced_reconnection_extends_the_wait_only_once() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     one.awaited_until = 40.0
@@ -132,7 +132,7 @@ def test_an_orderly_leave_removes_the_member_at_once() -> None:
     assert members.wanted() == ([], ["a"])
 
 
-def test_the_goodbye_of_a_static_member_keeps_its_seat_and_no_records() -> None:
+def test_a_static_member_that_leaves_keeps_its_seat_but_not_its_records() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a", grace_ms=60_000))
     assert not members.depart(one, 10.0, orderly=True)
@@ -154,7 +154,7 @@ def test_the_newest_stream_wins() -> None:
     assert members.next_time() is None
 
 
-def test_a_stream_that_ends_before_it_has_a_seat() -> None:
+def test_a_seat_whose_stream_ended_before_it_was_stored_expires() -> None:
     members = Members(REJOIN)
     one = session("a")
     members.arrive(one)
@@ -166,7 +166,7 @@ def test_a_stream_that_ends_before_it_has_a_seat() -> None:
     assert members.wanted() == ([], ["a"])
 
 
-def test_a_member_that_becomes_static() -> None:
+def test_a_member_that_returns_as_static_gets_a_new_row() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     members.depart(one, 1.0, orderly=False)

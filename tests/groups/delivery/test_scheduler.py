@@ -68,7 +68,7 @@ def test_a_key_has_one_record_in_flight_across_all_members() -> None:
     assert w.offsets(a) == []
 
 
-def test_a_failed_key_waits_alone() -> None:
+def test_a_failed_record_blocks_only_its_own_key() -> None:
     w = keyed()
     a = w.member("a")
     w.append(b"k", b"l", b"k", b"l")
@@ -102,7 +102,7 @@ def test_a_key_queue_does_not_open_while_the_failure_is_on_its_way_to_the_log() 
     assert w.offsets(a) == [0]
 
 
-def test_a_release_costs_nothing_and_comes_first() -> None:
+def test_released_records_lose_no_attempt_and_are_delivered_first() -> None:
     w = keyed()
     a, b = w.member("a"), w.member("b")
     w.append(b"k", b"k", b"")
@@ -491,7 +491,7 @@ def test_a_reload_takes_the_attempts_from_the_stored_rows(make: type) -> None:
 # -- suspects ---------------------------------------------------------------------
 
 
-def test_the_first_records_of_the_dead_are_charged_the_others_not() -> None:
+def test_only_the_oldest_records_of_a_dead_member_are_charged() -> None:
     w = keyed(**TWO_ATTEMPTS)
     a = w.member("a", concurrency=2)
     w.append(*(b"%d" % n for n in range(5)))
@@ -588,7 +588,7 @@ def test_extended_leases_survive_a_members_silence() -> None:
     assert w.offsets(b) == [2, 4]
 
 
-def test_only_the_oldest_leases_go_when_their_time_is_over() -> None:
+def test_max_lease_expires_only_the_oldest_leases() -> None:
     w = pooled(max_lease_ms=1_000)
     a = w.member("a", credits=1)
     w.append(b"")
@@ -729,7 +729,7 @@ def test_delivery_pauses_at_max_unacked_and_reports_it(make: type) -> None:
     assert w.group.effects[1:] in ([], [PauseChanged(w.flow, None)]) or make is keyed
 
 
-def test_with_too_many_retries_new_records_wait_and_old_ones_do_not() -> None:
+def test_max_retrying_holds_back_new_records_but_not_retries() -> None:
     w = pooled(max_retrying=2)
     a = w.member("a", credits=2)
     w.append(b"", b"")
@@ -808,7 +808,7 @@ def test_at_most_once_is_settled_before_it_is_sent() -> None:
 
 
 @pytest.mark.parametrize("make", [in_order, pooled])
-def test_whole_batches_go_byte_for_byte(make: type) -> None:
+def test_whole_batches_are_sent_unchanged(make: type) -> None:
     w = make()
     a = w.member("a")
     stored = [w.append(b"k", b"", size=5_000), w.append(b"x"), w.append(*[b"y"] * 17)]
@@ -880,7 +880,7 @@ def test_an_old_client_is_sent_only_whole_stored_batches() -> None:
     assert fetched.sparse == []
 
 
-def test_a_batch_waits_for_credits_a_little() -> None:
+def test_a_batch_waits_briefly_for_credits() -> None:
     w = in_order()
     w.group.settings = type(w.group.settings)(credit_linger=0.5)
     a = w.member("a", credits=3)

@@ -145,7 +145,7 @@ def test_a_floor_replaces_the_runs_below_it() -> None:
     assert offsets(flow) == {5_002}
 
 
-def test_the_floor_may_be_all_there_is() -> None:
+def test_an_operation_may_hold_only_a_floor() -> None:
     s = settling()
     s.floor(K, 0, 0.0)
     (flow,) = op_of(collect(s)).flows

@@ -101,7 +101,9 @@ def test_random_previous_owners_give_a_balanced_minimal_assignment(
 
 @settings(max_examples=40)
 @given(st.lists(st.integers(0, 30), min_size=1, max_size=40), st.integers(0, 200), st.randoms())
-def test_joins_and_leaves(changes: list[int], partitions: int, draw: random.Random) -> None:
+def test_random_joins_and_leaves_keep_the_assignment_balanced(
+    changes: list[int], partitions: int, draw: random.Random
+) -> None:
     """Each id joins, or leaves when it is there; sometimes several at once, sometimes a new topic."""
     members: set[str] = set()
     topics = {1: partitions}
@@ -115,7 +117,7 @@ def test_joins_and_leaves(changes: list[int], partitions: int, draw: random.Rand
         owners = check(members, all_of(topics), owners)
 
 
-def test_a_hundred_members() -> None:
+def test_one_leave_or_join_among_a_hundred_members_moves_the_minimum() -> None:
     """One leaves, one joins, and nothing moves that need not."""
     members = {f"m{i:03}" for i in range(100)}
     partitions = all_of({1: 512, 2: 488})

@@ -18,7 +18,7 @@ def unstored():
     return world, client
 
 
-def test_a_rise_of_the_level_has_the_members_stored():
+def test_members_are_stored_after_the_feature_level_rises():
     world, client = unstored()
     client.ack(("t", 0, 0))
     world.settle_down()

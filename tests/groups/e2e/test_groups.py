@@ -230,7 +230,7 @@ async def test_parked_records_are_seen_and_restored(
 
 
 @pytest.mark.slow
-def test_without_an_event_loop(tmp_path: Path) -> None:
+def test_the_blocking_client_manages_groups(tmp_path: Path) -> None:
     with (
         LocalCluster(tmp_path, size=1) as cluster,
         holdfast.connect_sync(cluster.endpoints) as bus,

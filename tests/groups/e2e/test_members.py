@@ -366,7 +366,7 @@ async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.
 
 
 @pytest.mark.slow
-async def test_a_stream_that_ends_without_a_leave_is_broken(tmp_path: Path) -> None:
+async def test_a_stream_that_ends_without_a_leave_counts_as_a_crash(tmp_path: Path) -> None:
     """So a killed process looks that a follower passed on, or whose connection was closed for it."""
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
@@ -531,7 +531,7 @@ asyncio.run(main())
 """
 
 
-async def test_without_a_loop(tmp_path: Path) -> None:
+async def test_the_blocking_client_consumes_and_retries(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         attempts = await asyncio.to_thread(_consume_in_a_thread, node.broker.client_address)
     assert attempts == [(b"one", 1), (b"one", 2), (b"two", 1)]

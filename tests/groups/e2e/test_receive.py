@@ -61,7 +61,7 @@ async def test_receive_without_waiting_returns_the_available_records(tmp_path: P
         assert list(await Worker(client.channel).receive(wait_ms=0)) == [b"a"]
 
 
-async def test_a_lost_answer_is_given_again(tmp_path: Path) -> None:
+async def test_a_repeated_request_id_gets_the_same_records(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         for value in (b"a", b"b", b"c"):
             await client.publish(value)
@@ -83,7 +83,7 @@ async def test_callers_share_a_group_with_members(tmp_path: Path) -> None:
         assert sorted(value for each in taken for value in each) == sorted(b"%d" % n for n in range(20))
 
 
-async def test_calls_that_make_no_sense_say_so(tmp_path: Path) -> None:
+async def test_invalid_calls_are_refused_with_a_reason(tmp_path: Path) -> None:
     async with single(tmp_path) as (_, client):
         bus = bus_pb2_grpc.EventBusStub(client.channel)
 

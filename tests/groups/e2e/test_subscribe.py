@@ -185,7 +185,7 @@ async def test_members_share_partitions_and_moves_are_fenced(tmp_path: Path) -> 
             assert {p.partition: p.start_offset for p in back.partitions}[lost] == 3
 
 
-async def test_a_topic_per_member(tmp_path: Path) -> None:
+async def test_members_of_one_group_may_read_different_topics(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create("a")
         await node.create("b")

@@ -121,7 +121,7 @@ definitions = st.builds(
 
 
 @given(definitions)
-def test_a_definition_survives_its_message(definition: Definition) -> None:
+def test_a_definition_round_trips_through_its_message(definition: Definition) -> None:
     assert check(to_message(definition)) == definition
     assert conflict(to_message(definition), definition) is None
 

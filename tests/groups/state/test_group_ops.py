@@ -444,7 +444,7 @@ def test_seeks_that_make_no_sense(replica: Replica) -> None:
     assert (reason, facts["partition"], facts["end_offset"]) == ("OFFSET_OUT_OF_RANGE", "0", "10")
 
 
-def test_no_commit_passes_a_seek(replica: Replica) -> None:
+def test_a_commit_from_before_a_seek_is_fenced(replica: Replica) -> None:
     replica.do(commit("g", (1, 0, 8), (1, 1, 8)))
     replica.do(seek("g", (1, 0, 2)))
     fence = index(replica)
@@ -524,7 +524,7 @@ def test_deleting_a_group_removes_its_rows_of_deleted_topics(replica: Replica) -
     assert not any(held[table] for table in (Table.FLOWS, Table.ACKS, Table.RETRIES, Table.OFFSETS))
 
 
-def test_a_group_with_members_stays(replica: Replica) -> None:
+def test_a_group_with_members_cannot_be_deleted(replica: Replica) -> None:
     generation = replica.do(put("g")).group.generation
     generation = replica.do(reshape("g", generation, join=["a"])).group.generation
     assert replica.refused(drop("g")) == ("FAILED_PRECONDITION", {"group": "g"})

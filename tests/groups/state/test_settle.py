@@ -201,7 +201,7 @@ def test_a_run_at_the_floor_needs_no_chunk(monkeypatch: pytest.MonkeyPatch) -> N
     assert (replica.w.count(Table.ACKS), replica.w.count(Table.FLOWS)) == (0, 0)
 
 
-def test_chunks_below_the_floor_go_in_steps() -> None:
+def test_chunks_below_the_floor_are_deleted_in_steps() -> None:
     replica = make(50_000, StateLimits(step_rows=2))
     chunk = bits.CHUNK_BITS
     replica.do(settle("g", flow(offsets=[n * chunk + 7 for n in range(8)])))
@@ -247,7 +247,7 @@ def test_a_floor_settles_trimmed_records(replica: Replica) -> None:
         (REJECT, None, WAITING, 0, 1, 0),  # waits to be proposed as a dead letter
     ],
 )
-def test_the_first_failure_of_a_record(
+def test_the_first_failure_creates_a_retry_row(
     replica: Replica,
     cause: int,
     delay_ms: int | None,
@@ -311,7 +311,7 @@ def test_the_second_loss_makes_a_suspect_from_level_6(replica: Replica, level: i
         assert waiting(replica.w, "g")[5].state == state
 
 
-def test_losses_are_counted_apart(replica: Replica) -> None:
+def test_losses_are_counted_separately_from_attempts(replica: Replica) -> None:
     define(replica, "g")
     for cause in (NACK, LOST, LOST, EXPIRED):
         replica.do(settle("g", flow(retries=[item(5, cause)])))
@@ -344,7 +344,7 @@ def test_a_settled_record_is_not_charged(replica: Replica) -> None:
     assert states(result) == [(9, 0, NONE), (10, 1, WAITING)]
 
 
-def test_an_ack_ends_the_wait(replica: Replica) -> None:
+def test_an_ack_deletes_the_retry_row(replica: Replica) -> None:
     replica.do(settle("g", flow(retries=[item(n) for n in range(4, 20)])))
     replica.do(settle("g", flow(offsets=[5, 7])))  # fewer runs than rows
     assert list(waiting(replica.w, "g")) == [4, 6, *range(8, 20)]
@@ -463,7 +463,7 @@ def test_a_park_holds_whatever_the_attempts(replica: Replica) -> None:
     ) == [(4, 3, PARKED_FOR_GOOD)]
 
 
-def test_dead_letters_of_one_operation_may_meet_in_a_partition(replica: Replica) -> None:
+def test_dead_letters_of_one_operation_may_share_a_partition(replica: Replica) -> None:
     replica.do(append(DEAD, [(0, 1), (1, 1)]))
     items = [item(n, REJECT, dead=True) for n in range(4)]
     letters = [letter(DEAD, 0), letter(DEAD, 1), letter(DEAD, 0, count=2)]

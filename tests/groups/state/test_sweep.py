@@ -98,7 +98,7 @@ def test_a_sweep_operation_scans_a_bounded_number_of_rows() -> None:
     assert sweep_all(make(StateLimits(scan_rows=23))) == 2
 
 
-def test_an_operation_may_ask_for_less() -> None:
+def test_a_sweep_obeys_a_lower_limit_in_its_operation() -> None:
     replica = make(names="g", topics=1)
     replica.do(delete("t1"))
     left = held(replica, 1)
@@ -106,7 +106,7 @@ def test_an_operation_may_ask_for_less() -> None:
     assert held(replica, 1) == left - 1
 
 
-def test_rows_of_a_group_that_is_gone_go() -> None:
+def test_a_sweep_removes_the_rows_of_a_deleted_group() -> None:
     replica = make()
     replica.w.delete(Table.GROUPS, b"g")
     sweep_all(replica)

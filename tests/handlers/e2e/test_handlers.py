@@ -204,7 +204,7 @@ async def test_a_signal_ends_a_program_in_order(tmp_path: Path) -> None:
         assert not [record for record in await bus.retries("billing") if record.attempts]
 
 
-async def test_without_a_loop(tmp_path: Path) -> None:
+async def test_handlers_run_in_a_program_without_an_event_loop(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect(node) as bus:
         await publish(bus, 20)
         seen = await asyncio.to_thread(_handle_in_a_thread, node.broker.client_address)

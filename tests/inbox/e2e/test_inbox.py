@@ -273,7 +273,7 @@ def test_autocommit_needs_an_explicit_transaction(clean: postgres.Postgres) -> N
             assert not inbox.begin(connection, record(1))
 
 
-def test_within_a_pipeline(clean: postgres.Postgres) -> None:
+def test_begin_works_inside_a_pipeline(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     with psycopg.connect(clean.dsn) as connection, connection.pipeline():
         assert inbox.begin(connection, record(1)) is True

@@ -12,7 +12,7 @@ from tests.support.brokers import three
 
 
 @pytest.mark.slow
-async def test_the_history_survives_the_leader_that_made_it(tmp_path, monkeypatch):
+async def test_the_activity_history_survives_a_leader_change(tmp_path, monkeypatch):
     monkeypatch.setattr(activity, "SAMPLE_SECONDS", 0.05)
     async with three(tmp_path) as (brokers, _):
         addresses = [broker.client_address for broker in brokers]

@@ -265,7 +265,7 @@ async def test_a_stuck_erase_is_reported_by_each_leader(watched: Watched, tmp_pa
 
 
 @pytest.mark.slow
-async def test_the_trace_of_a_twin(watched: Watched, tmp_path: Path) -> None:
+async def test_signs_of_a_twin_cluster_fire_the_archive_alert(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await bus.set_archive(folder := Path((await bus.archive_status()).location or tmp_path / "archive"))
         await watched.stays(10)

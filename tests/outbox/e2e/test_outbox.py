@@ -136,7 +136,9 @@ async def test_a_topic_without_a_window_is_refused(tmp_path: Path, caplog: pytes
 
 
 @pytest.mark.slow
-async def test_postgres_and_its_one_relay(clean: postgres.Postgres, watch: psycopg.Connection) -> None:
+async def test_with_postgres_one_relay_publishes_and_a_standby_takes_over(
+    clean: postgres.Postgres, watch: psycopg.Connection
+) -> None:
     outbox = Guarded()
 
     def left() -> int:

@@ -98,7 +98,7 @@ def test_batches_behind_an_uncertain_batch_are_not_renumbered(
     assert world.broker.logs == [[b"0", b"1", b"2"]]
 
 
-def test_an_unknown_outcome_is_doubtful(loop: asyncio.AbstractEventLoop) -> None:
+def test_batches_with_an_unknown_outcome_are_not_stored_twice(loop: asyncio.AbstractEventLoop) -> None:
     world = BatcherModel(loop, 8, 1, partitions=1)
     world.publish(0, timeout=5.0)
     world.publish(0)
@@ -169,7 +169,7 @@ def test_a_forgotten_producer_starts_again(loop: asyncio.AbstractEventLoop) -> N
     assert all(future.exception() is None for _, future in world.published)
 
 
-def test_partitions_come_together_again_after_one_began_a_new_epoch(
+def test_partitions_share_requests_again_after_one_began_a_new_epoch(
     loop: asyncio.AbstractEventLoop,
 ) -> None:
     world = BatcherModel(loop, 8, 1 << 16)
@@ -263,7 +263,7 @@ def test_a_well_filled_batch_does_not_linger(loop: asyncio.AbstractEventLoop) ->
     world.check()
 
 
-def test_records_with_another_timeout_travel_apart(loop: asyncio.AbstractEventLoop) -> None:
+def test_records_with_different_timeouts_use_different_batches(loop: asyncio.AbstractEventLoop) -> None:
     """Else a deadline would be that of somebody else's records."""
     world = BatcherModel(loop, 5, 1 << 16, partitions=1)
     world.publish_many([1] * 3, timeout=5.0)

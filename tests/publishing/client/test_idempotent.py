@@ -42,7 +42,7 @@ FAULTS = (
 )
 
 
-async def test_a_repeat_is_answered_with_the_first_place() -> None:
+async def test_a_duplicate_gets_the_position_of_the_first_record() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         assert await bus.publish("t", b"1", idempotency_key="a") == Ack("t", 0, 0)
@@ -74,7 +74,9 @@ async def test_concurrent_publishes_share_calls_with_one_call_in_flight() -> Non
     batch_bytes=st.sampled_from([200, 2000]),
     keys=st.integers(1, 80),
 )
-def test_every_key_once_and_in_order(faults: list[str], count: int, batch_bytes: int, keys: int) -> None:
+def test_every_key_is_stored_once_and_in_order(
+    faults: list[str], count: int, batch_bytes: int, keys: int
+) -> None:
     async def run() -> None:
         async with FakeCluster(2) as cluster:
             async with holdfast.connect(cluster.endpoints, batch_bytes=batch_bytes) as bus:
@@ -131,7 +133,7 @@ async def test_the_error_for_a_topic_without_a_window_names_the_fix() -> None:
         assert (await bus.publish("t", b"v", idempotency_key="a")).offset == 0
 
 
-async def test_an_unknown_topic_and_one_that_comes_later() -> None:
+async def test_a_publish_to_an_unknown_topic_fails_until_it_is_created() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
         with pytest.raises(UnknownTopicError):
             await bus.publish("t", b"v", idempotency_key="a")
@@ -197,7 +199,7 @@ async def test_a_record_that_expires_in_the_buffer_is_not_sent() -> None:
         assert cluster.calls == [1, 1, 1]
 
 
-async def test_a_short_timeout_ends_the_waiting_only() -> None:
+async def test_a_short_timeout_ends_the_wait_but_not_the_delivery() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         cluster.faults.extend(["overloaded"] * 5)

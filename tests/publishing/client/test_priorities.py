@@ -53,7 +53,7 @@ async def test_topics_with_a_priority_use_its_stream() -> None:
         assert cluster.values("alarms") == [[b"0", b"1", b"2", b"3", b"4"]]
 
 
-async def test_many_records_before_their_topic_is_known() -> None:
+async def test_publish_many_looks_up_the_topics_priority_first() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("alarms")
         cluster.priorities = {"alarms": CRITICAL}
@@ -74,7 +74,7 @@ async def test_records_are_not_lost_when_their_topic_moves_them_to_another_strea
         assert cluster.values("logs") == [[b"0"]]
 
 
-async def test_a_topic_that_is_no_longer_bulk() -> None:
+async def test_a_changed_topic_priority_is_picked_up() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("logs")
         cluster.priorities = {"logs": BULK}

@@ -46,7 +46,7 @@ def stored_once_and_in_order(cluster: FakeCluster, topic: str, expected: list[by
     batch_bytes=st.sampled_from([100, 1000, 1 << 18]),
     compression=st.sampled_from(["none", "zstd"]),
 )
-def test_every_record_once_and_in_order(
+def test_every_record_is_stored_once_and_in_order(
     faults: list[str], count: int, batch_bytes: int, compression: str
 ) -> None:
     async def run() -> None:
@@ -71,7 +71,7 @@ def test_every_record_once_and_in_order(
     asyncio.run(run())
 
 
-async def test_many_and_send_survive_too() -> None:
+async def test_publish_many_and_send_survive_faults() -> None:
     async with FakeCluster(2) as cluster, holdfast.connect(cluster.endpoints, batch_bytes=500) as bus:
         await bus.create_topic("t", partitions=2)
         cluster.faults.extend(["lost", "", "move", "cut", "unknown, stored"] * 3)
@@ -84,7 +84,7 @@ async def test_many_and_send_survive_too() -> None:
         stored_once_and_in_order(cluster, "t", values)
 
 
-async def test_a_silent_leader_that_was_replaced_is_left() -> None:
+async def test_the_client_leaves_a_silent_leader_that_was_replaced() -> None:
     async with FakeCluster(2) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         cluster.faults.append("silent")
@@ -131,7 +131,7 @@ async def test_the_delivery_timeout_ends_with_a_reason() -> None:
         assert cluster.values("t")[0] in allowed
 
 
-async def test_a_short_timeout_ends_the_waiting_only() -> None:
+async def test_a_short_timeout_ends_the_wait_but_not_the_delivery() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         cluster.faults.extend(["overloaded"] * 5)

@@ -17,7 +17,7 @@ from tests.support.waiting import eventually_sync
 HOUR_MS = 3_600_000
 
 
-async def test_a_key_is_stored_once_with_all_that_belongs_to_it() -> None:
+async def test_a_keyed_record_is_stored_once_with_its_key_time_and_headers() -> None:
     async with holdfast.testing.embedded() as bus:
         made = await bus.create_topic("orders", partitions=3, idempotency_ttl_ms=HOUR_MS)
         assert made.idempotency_ttl_ms == (await bus.topic("orders")).idempotency_ttl_ms == HOUR_MS
@@ -33,7 +33,7 @@ async def test_a_key_is_stored_once_with_all_that_belongs_to_it() -> None:
 
 
 @pytest.mark.quick
-async def test_many_at_once_among_other_records() -> None:
+async def test_concurrent_keyed_and_plain_publishes_get_the_right_acks() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("orders", partitions=3, idempotency_ttl_ms=HOUR_MS)
         for _ in range(2):
@@ -77,7 +77,9 @@ async def test_idempotency_keys_survive_a_restart(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_publisher_that_starts_over_while_leaders_are_killed(tmp_path: Path) -> None:
+async def test_a_restarting_publisher_stores_each_record_once_while_leaders_are_killed(
+    tmp_path: Path,
+) -> None:
     """Each life begins with what the one before had sent; in the end all of it is there once."""
     with LocalCluster(tmp_path) as cluster:
         async with holdfast.connect(cluster.endpoints, delivery_timeout=60) as bus:

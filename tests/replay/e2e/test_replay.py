@@ -75,7 +75,7 @@ async def test_offset_windows(tmp_path: Path) -> None:
         assert [(p.next_offset, p.log_end_offset) for p in messages[0].progress] == [(20, 20)]
 
 
-async def test_records_carry_everything(tmp_path: Path) -> None:
+async def test_replayed_records_have_keys_headers_and_times(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()
         batch = encode_batch(
@@ -334,7 +334,7 @@ async def test_retention_moves_the_start_and_never_tears_a_silent_gap(tmp_path: 
 
 
 @pytest.mark.slow
-async def test_a_restart_hides_nothing(tmp_path: Path) -> None:
+async def test_a_replay_sees_all_records_after_a_restart(tmp_path: Path) -> None:
     for start in range(0, 9, 3):
         async with single(tmp_path) as node:
             if start == 0:

@@ -183,7 +183,7 @@ async def test_a_reader_that_does_not_read_is_ended_too(tmp_path: Path) -> None:
             await each.close()
 
 
-async def test_calls_that_are_passed_on_keep_their_caller(cluster: list[Broker]) -> None:
+async def test_forwarded_calls_keep_their_caller(cluster: list[Broker]) -> None:
     admin = Admin(cluster[0])
     await make_groups(admin)
     await admin.allow("billing consume group:r")
@@ -295,7 +295,7 @@ async def test_the_audit_trail_records_each_change_and_its_caller(tmp_path: Path
             await each.close()
 
 
-async def test_the_first_change_of_a_new_cluster_is_written_down(tmp_path: Path) -> None:
+async def test_the_first_change_of_a_new_cluster_is_audited(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin = Admin(broker)
         await admin.client.create_topic("first")

@@ -40,7 +40,7 @@ async def test_each_port_serves(tmp_path: Path, port: Port) -> None:
         await caller.close()
 
 
-async def test_without_plain_text(tmp_path: Path) -> None:
+async def test_tls_only_closes_the_plain_port(tmp_path: Path) -> None:
     async with single(tmp_path, tls={"only": True}) as broker:
         plain, secure = client(broker, Port.PLAIN), client(broker, Port.TLS)
         with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -135,7 +135,7 @@ async def test_new_connections_see_the_renewed_certificate(tmp_path: Path) -> No
         await caller.close()
 
 
-async def test_calls_that_are_passed_on_outlive_a_renewed_certificate(tmp_path: Path) -> None:
+async def test_forwarded_calls_survive_a_certificate_renewal(tmp_path: Path) -> None:
     async with three(tmp_path) as brokers, asyncio.timeout(60):
         follower = next(each for each in brokers if each.bridge.progress.leader_id != each.settings.node_id)
         node = follower.settings.node_id

@@ -89,7 +89,7 @@ async def test_transactions_through_followers_are_deduplicated(tmp_path: Path) -
 
 
 @pytest.mark.slow
-async def test_a_session_is_asked_for_at_the_leader(tmp_path: Path) -> None:
+async def test_a_transaction_with_a_session_is_forwarded_to_the_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         leader, here, _ = await leader_first(clients)
         await clients[here].create_topic("out")
@@ -111,7 +111,7 @@ async def test_a_session_is_asked_for_at_the_leader(tmp_path: Path) -> None:
         assert told == ["s", "s"]
 
 
-async def test_over_a_change_of_leader(tmp_path: Path) -> None:
+async def test_transactions_commit_once_across_a_leader_change(tmp_path: Path) -> None:
     """Transactions go on while the leader is stopped; each is done once, each record is consumed once."""
     async with three(tmp_path) as (brokers, clients):
         leader, here, there = await leader_first(clients)
@@ -298,7 +298,7 @@ async def test_members_consume_by_their_leases(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_members_over_a_change_of_leader(tmp_path: Path) -> None:
+async def test_members_copy_each_record_once_across_a_leader_change(tmp_path: Path) -> None:
     """Each record is copied once, though its transaction's answer may be lost with the leader."""
     async with three(tmp_path) as (brokers, clients):
         leader, here, there = await leader_first(clients)
@@ -319,7 +319,7 @@ async def test_members_over_a_change_of_leader(tmp_path: Path) -> None:
             assert sorted(copies) == list(range(200))
 
 
-async def test_from_a_failure_to_a_redrive_and_back(tmp_path: Path) -> None:
+async def test_a_redriven_record_that_fails_again_meets_the_loop_guard(tmp_path: Path) -> None:
     """A record dies twice; the guard holds it until its group's members are others."""
     async with single(tmp_path) as (broker, client):
         await client.create_topic("dead")
