@@ -84,8 +84,8 @@ class ClientOptions:
         propagate_unsampled: whether records also carry the context of an unsampled trace, so that you can
             find them by its id. False saves 66 bytes for each such record, and part of the time that tracing
             takes.
-        discover: whether to learn the other brokers' addresses from the cluster. Turn it off if the client
-            cannot reach those addresses.
+        discover: whether to discover the other brokers' addresses. Turn it off if the client cannot reach
+            those addresses.
         ca: a PEM file of the certificate authorities to trust; the default is the public authorities. The
             client uses TLS if ``ca``, ``cert`` or ``token`` is given. It reloads changed files.
         cert: a PEM file with the client's certificate chain.

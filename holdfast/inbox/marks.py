@@ -48,7 +48,7 @@ _CLOCK_MARGIN = 600.0
 
 
 class MarkExpiredError(RejectRecord):
-    """Rejects a record whose mark may have been pruned, so that its effect cannot happen twice."""
+    """Rejects a record whose mark may have been pruned, to prevent a repeated effect."""
 
 
 class Marks:

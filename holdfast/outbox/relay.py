@@ -100,8 +100,8 @@ class Relay:
         bus: an open client, asynchronous or synchronous.
         outbox: the outbox to read.
         connect: returns a synchronous connection for the relay alone. It is called in a thread, and again
-            after a failure. With PostgreSQL, do not use transaction pooling, or the relay's lock and its idle
-            timeouts of 40 seconds stay on connections that other programs get.
+            after a failure. With PostgreSQL, do not use transaction pooling, or other programs inherit the
+            relay's lock and its 40-second idle timeouts.
         batch: the maximum number of rows to read at once.
         poll: the seconds between two reads of an empty outbox.
         strict_order: if a row is set aside, hold back the later rows of its key. The relay then sends one row

@@ -130,8 +130,8 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     Args:
         client: the closed client of the program under test. Without one, topics are created on first use.
-        patience: the real seconds to wait for a call that is blocked on something other than this bus. After
-            that, the test continues without it.
+        patience: the real seconds to wait for a handler call that is blocked outside this bus. After that,
+            the test continues.
         start: the initial virtual time, as a datetime with a time zone.
         state: what handlers get as ``Context.state``; the client's lifespan then does not run. By default,
             the lifespan is open for the whole block.
@@ -264,7 +264,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     # -- handlers ----------------------------------------------------------------------
 
     def include(self, handler: Handler[Any, Any] | ModuleType) -> str:
-        """Start a handler, or a module's handlers. Including one again adds another member to its group.
+        """Start a handler, or a module's handlers. A repeated call adds another member to the group.
 
         The bus creates the handler's topics and dead-letter topic.
 

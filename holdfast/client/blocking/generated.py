@@ -83,8 +83,8 @@ class BlockingCalls:
     ) -> None:
         """Add a broker that was started with ``join`` on an empty data directory.
 
-        The new broker first receives all data. It starts to vote when that makes the number of voters odd, so
-        add two brokers to a cluster of one.
+        The new broker first receives all data. It votes once that makes the number of voters odd, so add
+        brokers in pairs.
 
         Args:
             client: the new broker's ``host:port`` for clients.
@@ -190,7 +190,7 @@ class BlockingCalls:
             idempotency_ttl_ms: applies to new keys. From feature level 6 on, a shorter time also applies to
                 stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
-            priority: brokers apply it at once, but open clients keep using the buffer of the old priority.
+            priority: brokers apply it at once, but open clients keep using the old priority's buffer.
             archive_after_ms: with 0, no further records move, and archived records stay readable.
 
         Raises:
@@ -246,8 +246,8 @@ class BlockingCalls:
     ) -> SchemaReport:
         """Decode the stored records of a topic as a handler would, and report those that fail.
 
-        Stored fields that the type ignores, as after a rename, are reported and logged too.
-        ``start``, ``end``, ``where`` and ``timeout`` are those of ``replay``.
+        The call also reports and logs stored fields that the type ignores, such as renamed fields. ``start``,
+        ``end``, ``where`` and ``timeout`` are those of ``replay``.
 
         Args:
             schema: a payload type, or a JSON Schema as a dict. The default is the topic's own schema.
@@ -380,7 +380,7 @@ class BlockingCalls:
             archive_after_ms: move records of this age to the location of ``set_archive``, where they stay
                 readable. 0 means never. A compacted topic cannot be archived.
             if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
-                settings. A warning is logged if they differ from an argument that is not at its default.
+                settings. The client logs a warning if a setting that you passed differs.
 
         Raises:
             TopicExistsError: the topic exists already.
@@ -578,7 +578,7 @@ class BlockingCalls:
         dry_run: bool = False,
         on_progress: Callable[[DiscardResult], None] | None = None,
     ) -> DiscardResult:
-        """Take dead letters off the list. The records stay in the topic until it is trimmed.
+        """Take dead letters off the list. The records stay in the topic until retention removes them.
 
         Arguments are those of ``redrive_dead_letters``.
 
@@ -692,7 +692,7 @@ class BlockingCalls:
     ) -> list[FoundRecord]:
         """Find the records of a key or a trace, and what each group did with them.
 
-        The call replays the topic, because brokers keep no index of keys or traces.
+        The call replays the topic, because brokers do not index keys or traces.
 
         Args:
             trace_id: up to 32 hexadecimal digits; Jaeger leaves out leading zeros.
@@ -726,7 +726,7 @@ class BlockingCalls:
         return self._inner.run(self._client.forget_archived(report, timeout=timeout))
 
     def found_cluster(self, *, timeout: Duration | None = None) -> bool:
-        """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
+        """Form a cluster from empty brokers with ``auto_found=false``. Return False if it has a leader.
 
         The call makes one attempt, and also works before the client is opened.
 
@@ -775,7 +775,7 @@ class BlockingCalls:
         return self._inner.run(self._client.lag(group, linearizable=linearizable, timeout=timeout))
 
     def pause_replay(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
-        """Pause a named replay. Running calls finish, and workers give back the records that wait.
+        """Pause a named replay. Running calls finish, and workers release their prefetched records.
 
         Raises:
             UnknownReplayError: there is no replay of this name.
@@ -836,8 +836,8 @@ class BlockingCalls:
         empty value clears. The group keeps its position.
 
         Args:
-            replaces: the ``revision`` of the group that you have read, or 0 if there was no group. The call
-                then cannot undo a change that was made since. Below feature level 7 it is ignored.
+            replaces: the group's ``revision`` as you last read it, or 0 for a new group. The call fails if
+                the definition has changed since. Below feature level 7, brokers ignore this argument.
 
         Raises:
             GroupConflictError: the group exists with a different ``semantics``, ``ordering`` or revision. For
@@ -1015,7 +1015,7 @@ class BlockingCalls:
         ``end`` again, so that a time window selects the same records.
 
         ``on_missed`` is called instead of the warning if retention has removed records after a start time. It
-        gets an upper bound of their number, and may raise an exception to end the replay.
+        receives an upper bound of their count, and may raise an exception to end the replay.
 
         With ``join``, records that were published one at a time also come in large batches, which is faster.
         The records of such a batch have different append times, so read ``Batch.append_times_us``.
@@ -1053,7 +1053,7 @@ class BlockingCalls:
         return self._inner.run(self._client.replay_info(name, timeout=timeout))
 
     def replays(self, group: str | None = None, *, timeout: Duration | None = None) -> list[ReplayInfo]:
-        """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
+        """List the named replays of one group or of all, by name. Finished replays stay until cancelled."""
         return self._inner.run(self._client.replays(group, timeout=timeout))
 
     def replica_digests(
@@ -1078,7 +1078,7 @@ class BlockingCalls:
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
         Args:
-            topic: with an empty name, the call only says that a relay reads the table.
+            topic: an empty name reports only that a relay is reading the table.
             age: how long the topic's oldest unpublished row has waited.
 
         Raises:
@@ -1247,7 +1247,7 @@ class BlockingCalls:
         This also works while the schedule is paused. Its ``next_at`` and ``last_at`` do not change.
 
         Args:
-            timeout: the seconds to retry; at most 30, because the brokers recognise a retry for a minute.
+            timeout: the seconds to retry; at most 30, because brokers deduplicate retries for only a minute.
 
         Raises:
             UnknownScheduleError: the schedule does not exist.
@@ -1445,7 +1445,7 @@ class BlockingCalls:
     ) -> ScheduleInfo:
         """Create or replace a schedule, which appends a record to a topic at each tick.
 
-        The next tick stays unless the timing changes, so a program can call this at every start.
+        The next tick is kept unless the timing changes, so a program can call this at every start.
 
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
@@ -1628,7 +1628,7 @@ class BlockingCalls:
             contains: only names that contain this text, in any letter case.
             topic: only this topic, and the groups that read it.
             failures_only: only dead-letter topics, and groups with records that wait for a retry.
-            skip, limit: the page of both lists; at most 1,000 of each.
+            skip, limit: paging for both lists; ``limit`` is at most 1,000.
 
         Raises:
             FailedPreconditionError: the cluster runs release 0.3 or earlier.
@@ -1650,8 +1650,8 @@ class BlockingCalls:
             timeout: the default is one minute.
 
         Raises:
-            FailedPreconditionError: the site is unknown or smaller, or one of its brokers is unreachable,
-                behind or full.
+            FailedPreconditionError: the site is unknown or has fewer voters, or one of its brokers is
+                unreachable, behind or full.
             DeadlineExceededError: the switch has not finished in time.
         """
         return self._inner.run(self._client.switch_site(site, allow_fewer=allow_fewer, timeout=timeout))

@@ -40,7 +40,7 @@ class ClusterCalls(Calls):
     """Gives ``Client`` the calls that change the cluster."""
 
     async def found_cluster(self, *, timeout: Duration | None = None) -> bool:
-        """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
+        """Form a cluster from empty brokers with ``auto_found=false``. Return False if it has a leader.
 
         The call makes one attempt, and also works before the client is opened.
 
@@ -83,8 +83,8 @@ class ClusterCalls(Calls):
     ) -> None:
         """Add a broker that was started with ``join`` on an empty data directory.
 
-        The new broker first receives all data. It starts to vote when that makes the number of voters odd, so
-        add two brokers to a cluster of one.
+        The new broker first receives all data. It votes once that makes the number of voters odd, so add
+        brokers in pairs.
 
         Args:
             client: the new broker's ``host:port`` for clients.
@@ -172,8 +172,8 @@ class ClusterCalls(Calls):
             timeout: the default is one minute.
 
         Raises:
-            FailedPreconditionError: the site is unknown or smaller, or one of its brokers is unreachable,
-                behind or full.
+            FailedPreconditionError: the site is unknown or has fewer voters, or one of its brokers is
+                unreachable, behind or full.
             DeadlineExceededError: the switch has not finished in time.
         """
         loop, seconds = asyncio.get_running_loop(), to_seconds(timeout, _SWITCH_SECONDS)

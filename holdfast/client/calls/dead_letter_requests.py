@@ -122,8 +122,7 @@ class RedriveResult:
         last_error: the reason for the last refusal.
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
-        warning: says that the records reach an ordered group out of order, or that some were redriven
-            before. It is empty otherwise.
+        warning: set if the records reach an ordered group out of order, or if some were redriven before.
     """
 
     matched: int

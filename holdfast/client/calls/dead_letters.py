@@ -103,7 +103,7 @@ class DeadLetterCalls(Calls):
         dry_run: bool = False,
         on_progress: Callable[[DiscardResult], None] | None = None,
     ) -> DiscardResult:
-        """Take dead letters off the list. The records stay in the topic until it is trimmed.
+        """Take dead letters off the list. The records stay in the topic until retention removes them.
 
         Arguments are those of ``redrive_dead_letters``.
 

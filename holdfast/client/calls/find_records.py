@@ -31,7 +31,7 @@ class FindCalls(ReadingCalls, GroupCalls):
     ) -> list[FoundRecord]:
         """Find the records of a key or a trace, and what each group did with them.
 
-        The call replays the topic, because brokers keep no index of keys or traces.
+        The call replays the topic, because brokers do not index keys or traces.
 
         Args:
             trace_id: up to 32 hexadecimal digits; Jaeger leaves out leading zeros.

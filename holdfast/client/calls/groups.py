@@ -76,8 +76,8 @@ class GroupCalls(Calls):
         empty value clears. The group keeps its position.
 
         Args:
-            replaces: the ``revision`` of the group that you have read, or 0 if there was no group. The call
-                then cannot undo a change that was made since. Below feature level 7 it is ignored.
+            replaces: the group's ``revision`` as you last read it, or 0 for a new group. The call fails if
+                the definition has changed since. Below feature level 7, brokers ignore this argument.
 
         Raises:
             GroupConflictError: the group exists with a different ``semantics``, ``ordering`` or revision. For

@@ -217,12 +217,12 @@ class MemberCalls(Calls):
         """Register a handler of ``holdfast.subscriber``, or a module's handlers, to be called by ``run``.
 
         A module's handlers are those that it defines at its top level. A package also has the handlers that
-        it imports from its own modules. A warning names each handler of the module that is left out.
+        it imports from its own modules. A warning names any other handler in the module.
 
         A function that is defined again for the same group, as in a notebook, replaces its earlier version.
 
         Raises:
-            InvalidArgumentError: there is no handler, or this client cannot call it.
+            InvalidArgumentError: there is no handler, or this client cannot call the handler.
         """
         for each in handlers_in(handler, self._host.handlers):
             if each is handler or each not in self._host.handlers:

@@ -17,8 +17,8 @@ class PartitionLag:
     """Says how far a group is behind in one partition.
 
     Attributes:
-        records: the number of unsettled records. In a partition that the group has not started, they count
-            from its start position.
+        records: the number of unsettled records. In an unread partition, the count begins at the group's
+            start position.
         seconds: the age of the oldest unsettled record, or 0 if there is none.
         oldest_at: the append time of that record, or None.
         floor: the committed offset: everything below is settled.

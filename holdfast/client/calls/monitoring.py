@@ -121,7 +121,7 @@ class MonitoringCalls(Calls):
         ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
 
         Args:
-            topic: with an empty name, the call only says that a relay reads the table.
+            topic: an empty name reports only that a relay is reading the table.
             age: how long the topic's oldest unpublished row has waited.
 
         Raises:
@@ -158,7 +158,7 @@ class MonitoringCalls(Calls):
             contains: only names that contain this text, in any letter case.
             topic: only this topic, and the groups that read it.
             failures_only: only dead-letter topics, and groups with records that wait for a retry.
-            skip, limit: the page of both lists; at most 1,000 of each.
+            skip, limit: paging for both lists; ``limit`` is at most 1,000.
 
         Raises:
             FailedPreconditionError: the cluster runs release 0.3 or earlier.

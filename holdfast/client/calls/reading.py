@@ -97,8 +97,8 @@ class ReadingCalls(Calls):
                 call, or no end with ``follow``.
             where: a condition such as ``key == 'ada'``; only matching records are returned. The client
                 evaluates it, and logs a warning if it fails on a record.
-            skip_redriven: leave out the copies that redrives published; see ``Record.redriven``. A pattern
-                then also leaves out the dead letters of records from the replay's other topics.
+            skip_redriven: leave out the copies that redrives published; see ``Record.redriven``. With a
+                pattern, also leave out dead letters that came from the replay's other topics.
             partitions: partition numbers. The default is all partitions.
             follow: continue with new records as they are committed. Only a following replay survives a
                 timeout of ``asyncio.wait_for(anext(records), ...)``.
@@ -177,7 +177,7 @@ class ReadingCalls(Calls):
         ``end`` again, so that a time window selects the same records.
 
         ``on_missed`` is called instead of the warning if retention has removed records after a start time. It
-        gets an upper bound of their number, and may raise an exception to end the replay.
+        receives an upper bound of their count, and may raise an exception to end the replay.
 
         With ``join``, records that were published one at a time also come in large batches, which is faster.
         The records of such a batch have different append times, so read ``Batch.append_times_us``.

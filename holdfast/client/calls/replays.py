@@ -76,7 +76,7 @@ class NamedReplayCalls(Calls):
         return from_replay((await self._connected.call(Replays.GetReplay, request, timeout)).replay)
 
     async def replays(self, group: str | None = None, *, timeout: Duration | None = None) -> list[ReplayInfo]:
-        """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
+        """List the named replays of one group or of all, by name. Finished replays stay until cancelled."""
         found: list[ReplayInfo] = []
         request = pb.ListReplaysRequest(group=None if group is None else to_text(group, "group"))
         while True:
@@ -87,7 +87,7 @@ class NamedReplayCalls(Calls):
             request.after = page.next
 
     async def pause_replay(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
-        """Pause a named replay. Running calls finish, and workers give back the records that wait.
+        """Pause a named replay. Running calls finish, and workers release their prefetched records.
 
         Raises:
             UnknownReplayError: there is no replay of this name.

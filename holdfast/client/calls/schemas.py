@@ -163,8 +163,8 @@ class SchemaCalls(Calls):
     ) -> SchemaReport:
         """Decode the stored records of a topic as a handler would, and report those that fail.
 
-        Stored fields that the type ignores, as after a rename, are reported and logged too.
-        ``start``, ``end``, ``where`` and ``timeout`` are those of ``replay``.
+        The call also reports and logs stored fields that the type ignores, such as renamed fields. ``start``,
+        ``end``, ``where`` and ``timeout`` are those of ``replay``.
 
         Args:
             schema: a payload type, or a JSON Schema as a dict. The default is the topic's own schema.

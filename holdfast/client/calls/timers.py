@@ -134,7 +134,7 @@ class TimerCalls(Calls):
     ) -> ScheduleInfo:
         """Create or replace a schedule, which appends a record to a topic at each tick.
 
-        The next tick stays unless the timing changes, so a program can call this at every start.
+        The next tick is kept unless the timing changes, so a program can call this at every start.
 
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
@@ -212,7 +212,7 @@ class TimerCalls(Calls):
         This also works while the schedule is paused. Its ``next_at`` and ``last_at`` do not change.
 
         Args:
-            timeout: the seconds to retry; at most 30, because the brokers recognise a retry for a minute.
+            timeout: the seconds to retry; at most 30, because brokers deduplicate retries for only a minute.
 
         Raises:
             UnknownScheduleError: the schedule does not exist.

@@ -86,7 +86,7 @@ class TopicCalls(Calls):
             archive_after_ms: move records of this age to the location of ``set_archive``, where they stay
                 readable. 0 means never. A compacted topic cannot be archived.
             if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
-                settings. A warning is logged if they differ from an argument that is not at its default.
+                settings. The client logs a warning if a setting that you passed differs.
 
         Raises:
             TopicExistsError: the topic exists already.
@@ -157,7 +157,7 @@ class TopicCalls(Calls):
             idempotency_ttl_ms: applies to new keys. From feature level 6 on, a shorter time also applies to
                 stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
-            priority: brokers apply it at once, but open clients keep using the buffer of the old priority.
+            priority: brokers apply it at once, but open clients keep using the old priority's buffer.
             archive_after_ms: with 0, no further records move, and archived records stay readable.
 
         Raises:

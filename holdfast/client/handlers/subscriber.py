@@ -450,8 +450,8 @@ def subscriber(
         semantics: "at_least_once", "at_most_once" or "exactly_once".
         ordering: "partition" or "key" handles the records of each partition or key one at a time, in order.
             "none" keeps no order.
-        concurrency: the maximum number of concurrent calls; the default is one. With "exactly_once", a call
-            for another key or partition may begin during a commit, unless you pass 1.
+        concurrency: the maximum number of concurrent calls; the default is one. With "exactly_once", the next
+            key's or partition's call may overlap a commit, unless you pass 1 explicitly.
         batch: the maximum number of records in one call. With this option, the handler takes lists.
         max_wait: the seconds that the first record of a batch may wait for more records.
         prefetch: the maximum number of records that the worker holds, including those in progress. The
@@ -473,12 +473,13 @@ def subscriber(
             manager.
         ack_timeout: the seconds that a worker may be silent before the brokers take its records back. The
             default for a new group is 30.
-        on_assigned: called with a list of ``(topic, partition)`` before their first record. It is retried
-            until it succeeds.
-        on_revoked: called with a list of ``(topic, partition)`` after their last record. A partition moves to
-            another member when this hook returns, or after the broker's ``delivery.handover_ms``.
+        on_assigned: called with a list of newly assigned ``(topic, partition)`` pairs, before their first
+            record. A failed call is retried.
+        on_revoked: called with a list of revoked ``(topic, partition)`` pairs, after their last record. A
+            partition moves to another member when this hook returns, or after the broker's
+            ``delivery.handover_ms``.
         prune: called periodically with the group's committed offsets by ``(topic, partition)``, to delete old
-            marks of an inbox. A second parameter gets a ``Context`` with the worker's ``state``.
+            inbox marks. An optional second parameter gets a ``Context`` with the worker's ``state``.
         prune_every: the seconds between two calls of ``prune``.
         start: where a new group starts: "earliest" (the default), "latest", a time or a cut.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record, in records.

@@ -27,7 +27,7 @@ class ArchiveGap:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedTopic:
-    """Says how much of a topic is in the archive, and how much waits for it.
+    """Says how much of a topic is archived, and how much is due to be archived.
 
     Attributes:
         archive_after_ms: the topic's setting. With 0, no further records move.
@@ -53,7 +53,7 @@ class ArchivedTopic:
 
 @dataclass(frozen=True, slots=True)
 class ArchiveStatus:
-    """Describes a cluster's archive. Only administrators see the location and the texts of errors.
+    """Describes a cluster's archive. Only administrators see the location and error texts.
 
     Attributes:
         location: the URL or the directory. It is empty if the cluster has no archive.

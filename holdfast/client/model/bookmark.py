@@ -50,7 +50,7 @@ class Bookmark:
             ) from None
 
     def without(self, *topics: str) -> Bookmark:
-        """Return the bookmark without these topics, to resume after they were deleted."""
+        """Return the bookmark without these topics, so that a replay can resume after their deletion."""
         return replace(self, topics={name: at for name, at in self.topics.items() if name not in topics})
 
     def __str__(self) -> str:

@@ -39,7 +39,7 @@ class GroupDiagnosis:
             * "none": no record waits.
             * "no members": the group has no members, or none reads the topic of ``place``.
             * "workers": all handlers are busy.
-            * "partitions": the group is ordered by partition, and each late partition has its own member.
+            * "partitions": with ordering by partition, each lagging partition already has its own member.
             * "key": most records wait behind earlier records of the key ``name``.
             * "tenant limit": tenants such as ``name`` have reached their limits.
             * "rate limit": records wait for the group's ``rate_limit``.
@@ -55,13 +55,13 @@ class GroupDiagnosis:
         seconds_per_record: how long a handler works on a record, on average, or None if it is unknown.
         name: the first 64 bytes of the key or tenant that has most of the waiting records, if there is one.
         held_up: about how many records wait for ``name`` or ``place``.
-        place: topic, partition and offset. For "partitions", it is the partition with the largest lag.
+        place: the topic, partition and offset of the cause. For "partitions", the most lagging partition.
         failing_share: the share of the latest calls that failed, if failures hold the group up; otherwise 0.
         error: the most common error of newly failing records, up to its first colon, if known. If none
             dominates, several are listed, as in "KeyError or ValueError".
         paused_members: the members that have paused delivery, for example because their breaker is open.
         open_breakers: the paused members that report an open breaker, as workers do from release 0.6 on.
-        suspects: the records that are being checked, because two or more workers crashed with them.
+        suspects: the records under suspicion, because two or more workers crashed while holding them.
         stuck: the records that need a person.
         overdue_seconds: the age of the oldest unsettled record that is not running, postponed, paused or
             rate-limited. Brokers before release 0.8 give None.

@@ -17,14 +17,14 @@ _PERIOD_US = 10_000_000
 
 @dataclass(frozen=True, slots=True)
 class ActivitySample:
-    """Describes about ten seconds of a cluster.
+    """Describes about ten seconds of a cluster's activity.
 
     Attributes:
         appended_per_second, settled_per_second: records per second, summed over all topics or groups.
         commit_median, commit_p99: the leader's commit latency in seconds. None if nothing was written, or if
             that leader has stopped since.
         lag: records that are not settled, summed over all groups.
-        data_bytes: the data of the fullest broker.
+        data_bytes: the stored bytes of the fullest broker.
     """
 
     time: datetime
@@ -47,7 +47,7 @@ class Election:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """Holds the last hour of a cluster, oldest first, and when each broker's certificate expires."""
+    """Holds a cluster's last hour of activity, oldest first, and when each broker's certificate expires."""
 
     samples: tuple[ActivitySample, ...] = ()
     elections: tuple[Election, ...] = ()
@@ -67,7 +67,7 @@ class TopicSummary:
     """Sums up a topic.
 
     Attributes:
-        records: the span of offsets that retention has kept.
+        records: the number of offsets that retention has kept.
         dead_letters: records that are neither redriven nor discarded. None unless this is a dead-letter
             topic.
     """
@@ -140,7 +140,8 @@ class StuckRecord:
         member: the member that holds the record, or that last failed on it. Empty after a leader change, or
             if all members have left.
         retry: the record's attempts and errors, or None if it has not failed.
-        held_up: later records of its key or partition that wait for it, as far as the leader has read.
+        held_up: the later records of its key or partition that it blocks. Records that the leader has not
+            read yet are not counted.
         status: "running" within its time limit, "waiting" for a delay that its handler chose, "retrying"
             after a failure, or "stuck". Only "stuck" needs a person. Brokers before 0.8 give None.
     """

@@ -28,8 +28,8 @@ class ReplayInfo:
         members: handlers that take its records now.
         total: the group's settled records in the replay's range, before filtering.
         done: the sum of ``handled``, ``filtered`` and ``dead``.
-        missed: records that retention removed before they were done, or whose topic was deleted or taken
-            from the group.
+        missed: records that were not replayed, because retention removed them or their topic was deleted or
+            left the group.
         retrying: records that wait for a retry or are parked.
         expected_end: estimated from the last half minute, or None if unknown.
         handled: records that a handler has acknowledged. None means that the replay was started below

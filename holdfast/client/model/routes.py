@@ -71,7 +71,7 @@ class RouteVerdict:
     Attributes:
         topic: where the route reads the record: the sample's topic, or the target of another route.
         error: why the record cannot be copied, or empty.
-        to: the topic of the copy or, with an error, of the dead letter. With None, nothing is appended.
+        to: the topic that receives the copy or dead letter, or None if nothing is appended.
         key: the key of the copy.
     """
 

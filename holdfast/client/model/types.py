@@ -128,7 +128,8 @@ class Record(NamedTuple, Generic[Payload_co]):
         """Return the position after this record, for ``replay(..., resume=)``.
 
         Raises:
-            FailedPreconditionError: the record is not from a merged replay with ``follow`` or ``resume``.
+            FailedPreconditionError: the record has no bookmark. Only a replay of a list or pattern gives
+                bookmarks, and only with ``follow`` or ``resume``.
         """
         raise no_bookmark()
 
@@ -149,7 +150,7 @@ class Record(NamedTuple, Generic[Payload_co]):
 
     @property
     def redelivered(self) -> bool:
-        """Tell whether the record has failed before, or may have been with a member that crashed.
+        """Tell whether the record has failed before, or was possibly held by a member that crashed.
 
         This is a hint for handlers and ``join``. It misses redeliveries after a seek or an election.
         """
@@ -456,7 +457,7 @@ class TopicInfo:
     """Describes a topic. ``Client.create_topic`` explains the settings, and what 0 means for each.
 
     Attributes:
-        partition_info: empty right after creation and update.
+        partition_info: empty in the results of calls that create or change a topic.
         backlogs: how much of each backlog limit is used. Only ``Client.topic`` fills it.
     """
 

@@ -126,7 +126,7 @@ class Table(RowsView[_V]):
     def changes(self) -> AsyncIterator[tuple[str, _V | None]]:
         """Return an iterator over (key, value) of each change from this call on; None means deleted.
 
-        The table may already show later changes. After a reload the iterator gives the differences.
+        The table may already show later changes. After a reload, the iterator yields the keys that differ.
 
         Raises (while iterating):
             PayloadError: one value cannot be decoded. The same iterator continues with the next change.
