@@ -53,6 +53,8 @@ _BASE_OFFSET = attrgetter("base_offset")
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
 
+#: A read of many batches takes this many more bytes of a log entry, which costs less than a second read.
+_READ_AHEAD = 4_096
 #: The times of a partition before its first batch. The value is earlier than any record's time.
 NO_TIME = -(1 << 63)
 
@@ -433,11 +435,15 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
 
 def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
     """Return the verified bytes of many batches, and stop silently before the first damaged one."""
-    get_slice, key_of = r.get_slice, journal.row_key
-    batches = [
-        row.data or get_slice(_JOURNAL, key_of(row.log_index), row.position, row.length) or b""
-        for row in rows
-    ]
+    batches: list[bytes] = []
+    index, start, entry = 0, 0, b""
+    for row in rows:
+        at = row.position - start
+        # Concurrent publishes share a log entry, so one read takes the following batches too.
+        if not row.data and (row.log_index != index or not 0 <= at <= len(entry) - row.length):
+            index, start, at = row.log_index, row.position, 0
+            entry = r.get_slice(_JOURNAL, journal.row_key(index), start, row.length + _READ_AHEAD) or b""
+        batches.append(row.data or entry[at : at + row.length])
     checks = struct.unpack(f">{2 * len(rows)}Q", b"".join(map(xxhash.xxh3_128_digest, batches)))[1::2]
     if list(checks) == [row.check for row in rows]:
         return batches

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import google_crc32c
 import pytest
 import xxhash
+from msgspec.structs import replace
 
 from holdfast.errors import StorageError
 from holdfast.storage import journal, partitions, references
@@ -204,3 +207,22 @@ def test_a_trim_lengthens_the_partitions_row_only_for_cuts(for_cuts: bool, tail:
     trimmed = partitions.trim(w, 1, 0, 1, 1, for_cuts=for_cuts)
     ((_, row),) = w.scan(Table.PARTITIONS)
     assert (row[56:], partitions.read_state(w, 1, 0)) == (tail, trimmed)
+
+
+@pytest.mark.parametrize(("size", "reads"), [(100, 2), (3_000, 10)])
+def test_small_batches_of_one_log_entry_share_a_read(store: Store, size: int, reads: int) -> None:
+    batches = [bytes([n]) * size for n in range(20)]
+    w, rows = store.writer(), []
+    for index, own in enumerate((batches[:10], batches[10:]), journal.read_meta(w).last_index + 1):
+        journal.append(w, index, 1, 0, b"".join(own))
+        for n, batch in enumerate(own):
+            position = journal.ROW_HEADER + n * size
+            rows.append(IndexRow(len(rows), 1, index, position, size, 0, 0, 0, 0, partitions.check_of(batch)))
+    store.commit()
+    with store.read() as reader:
+        counted = Mock(wraps=reader)
+        assert partitions.read_intact(counted, rows) == batches
+        assert counted.get_slice.call_count == reads
+        assert partitions.read_intact(reader, rows[::-1]) == batches[::-1]
+        rows[5] = replace(rows[5], check=1)
+        assert partitions.read_intact(reader, rows) == batches[:5]
