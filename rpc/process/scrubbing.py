@@ -16,8 +16,9 @@ logger = logging.getLogger("holdfast.rpc.scrubbing")
 
 #: The scrub pauses this long after a failed step.
 _PAUSE_S = 10.0
-#: A small store is not read more often than this: a pass of it takes milliseconds.
-_PASS_S = 1.0
+#: A pass begins at most this often, because a small store would keep an idle broker busy. After a pass that
+#: found damage, the next begins sooner, because one pass may not get all rows repaired.
+_PASS_S, _DAMAGED_PASS_S = 60.0, 1.0
 #: Passes that found nothing are logged no more often than this.
 _QUIET_S = 3600.0
 
@@ -61,7 +62,8 @@ class Scrubbing:
             if scrub.counters.passes > passes:
                 counters = scrub.counters
                 passes = counters.passes
-                if counters.damaged > damaged or now - told >= _QUIET_S:
+                has_found = counters.damaged > damaged
+                if has_found or now - told >= _QUIET_S:
                     damaged, told = counters.damaged, now
                     logger.info(
                         "scrub: everything has been read: %d rows so far, %d damaged",
@@ -69,7 +71,7 @@ class Scrubbing:
                         counters.damaged,
                         extra={"rows": counters.rows, "damaged": counters.damaged},
                     )
-                due = max(due, began + _PASS_S)
+                due = max(due, began + (_DAMAGED_PASS_S if has_found else _PASS_S))
                 began = due
             await asyncio.sleep(max(0.0, due - self._clock.monotonic()))
 

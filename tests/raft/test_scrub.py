@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast.chaos.sim import SimCluster
 from holdfast.cluster import events
 from holdfast.cluster.scrub import KIB, Scrub
+from holdfast.rpc.process.scrubbing import Scrubbing
 from holdfast.storage import journal, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Store, Table
+from tests.support.clocks import in_virtual_time
 
 MIB = 1 << 20
 ENTRIES = 300
@@ -151,3 +155,25 @@ def test_what_the_scrub_finds_is_repaired() -> None:
         assert node.engine.repairs.repaired == node.engine.repairs.found > 8
         assert node.engine.repairs.failed == 0
     sim.check_nothing_lost()
+
+
+@in_virtual_time
+async def test_a_broker_reads_a_small_store_once_a_minute_and_sooner_after_damage(monkeypatch) -> None:
+    async def in_this_thread(function, *arguments):
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", in_this_thread)
+    store, bridge, steps = MemoryStore(), Mock(), []
+    journal.append(store.writer(), 2, 1, 0, b"command")
+    store.commit()
+    clock = Mock(monotonic=asyncio.get_running_loop().time)
+    scrubbing = Scrubbing(store, bridge, clock, rate=4 * MIB, emit=steps.append)
+    scrubbing.start()
+    await asyncio.sleep(0.5)
+    store.writer().put(Table.JOURNAL, journal.row_key(2), b"damaged")
+    store.commit()
+    await asyncio.sleep(59)
+    assert [step.damaged for step in steps] == [0]
+    await asyncio.sleep(2)
+    assert [step.damaged for step in steps] == [0, 1, 1]
+    await scrubbing.close()
