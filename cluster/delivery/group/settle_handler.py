@@ -207,10 +207,11 @@ class SettleHandler(NamedTuple):
             outcome = flow.settle(holder, ack.lease, ranges)
         if outcome.settled:
             holder.handouts.restart(ack.lease, self.now)
-            self.tally.acked += sum(end - first for first, end in outcome.settled)
+            acked = sum(end - first for first, end in outcome.settled)
+            self.tally.acked += acked
             floor = flow.window.floor
             above = [(first, end) for first, end in outcome.settled if end > floor]
-            self.settling.settle(flow.key, above, self.now, receipt, may_wait=may_wait)
+            self.settling.settle(flow.key, above, self.now, receipt, may_wait=may_wait, records=acked)
             self.settling.handled(flow.key, outcome.settled, self.now)
             if floor > flow.durable:
                 self.settling.floor(flow.key, floor, self.now)

@@ -284,7 +284,8 @@ class Skipping:
         """Queue for the log the ranges that were just settled in the flow."""
         floor = flow.window.floor
         above = [(low, high) for low, high in ranges if high > floor]
-        self._settling.settle(flow.key, above, now, may_wait=not self._state.holds_up_producers)
+        may_wait, records = not self._state.holds_up_producers, sum(high - low for low, high in ranges)
+        self._settling.settle(flow.key, above, now, may_wait=may_wait, records=records)
         if floor > flow.durable:
             self._settling.floor(flow.key, floor, now)
 

@@ -37,6 +37,8 @@ ENOUGH_CHARGES = 256
 #: Acks that no caller awaits are stored once per this many settle delays, because a log entry costs three
 #: brokers as much as delivering a few hundred records. All groups use the same times, and so share the entry.
 SPACING = 10
+#: The acks of fewer records than this wait longer. More would show as lag, and a crash would repeat them.
+FEW_RECORDS, LONG_SPACING = 256, 50
 
 #: The pause after a failure starts at the first value and doubles up to the second, in seconds.
 FIRST_PAUSE = 0.02
@@ -112,7 +114,8 @@ class Settling:
         self._chunks = 0  # This estimates the number of queued chunks.
         self.waiting_since: float | None = None  # The oldest change was queued at this time.
         self._may_wait = False  # If true, no caller waits for the queued changes.
-        self._spaced_until = 0.0
+        self._records = 0  # This many records were settled since the last operation.
+        self._spaced_until = self._long_spaced_until = 0.0
         self._pause = FIRST_PAUSE
         self._not_before = 0.0
         self._no_room_until = 0.0
@@ -130,12 +133,15 @@ class Settling:
         receipt: Receipt | None = None,
         *,
         may_wait: bool = False,
+        records: int = 0,
     ) -> None:
         """Queue ranges of offsets, ``(first, end)``, to be settled.
 
         Args:
             may_wait: nobody waits until they are durable; see ``SPACING``.
+            records: how many records are settled, including those that only a new floor covers.
         """
+        self._records += records
         self._may_wait = may_wait and (self._may_wait or self.waiting_since is None)
         portion = self._portion(key, now)
         for chunk, value in bits.chunks_of(ranges).items():
@@ -247,7 +253,7 @@ class Settling:
         delay = 0.0 if full else self._short if self._hurried else self._delay
         at = max(self.waiting_since + delay, self._not_before)
         if self._may_wait and not full:
-            at = max(at, self._spaced_until)
+            at = max(at, self._long_spaced_until if self._records < FEW_RECORDS else self._spaced_until)
         if not self._portions and len(self._charges) <= self._held + self._cold:
             at = max(at, self.waiting_since + _FETCH_PAUSE if self._cold else self._no_room_until)
         return at if self._portions else max(at, self._no_charges_until)
@@ -301,8 +307,9 @@ class Settling:
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
         redeliveries, self.redeliveries = self.redeliveries, Counter()
         self._restart(now)
-        self._hurried = False
+        self._hurried, self._records = False, 0
         self._spaced_until = _next_multiple(now, SPACING * self._delay)
+        self._long_spaced_until = _next_multiple(now, LONG_SPACING * self._delay)
         if not (portions or charges or redeliveries):
             if not self._cold or len(self._charges) > self._cold:
                 self._not_before = now + FIRST_PAUSE

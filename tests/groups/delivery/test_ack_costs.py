@@ -61,8 +61,9 @@ def test_an_ack_causes_a_fetch_only_if_it_frees_a_record(frees_a_record):
 
 
 @pytest.mark.parametrize("last_stored", [100.1, 100.13, 100.18])
-def test_all_groups_store_their_acks_at_the_same_times(last_stored):
+@pytest.mark.parametrize(("records", "due_at"), [(255, 100.5), (256, 100.2)])
+def test_all_groups_store_their_acks_at_the_same_times(last_stored, records, due_at):
     settling = Settling("g", StateLimits(), 0.01, 0.005)
     settling.collect(last_stored, lambda key: 0, (), lambda charge: None, lambda key, offset: None)
-    settling.settle((1, 0), [(0, 1)], last_stored, may_wait=True)
-    assert settling.due_at == pytest.approx(100.2)
+    settling.settle((1, 0), [(0, 1)], last_stored, may_wait=True, records=records)
+    assert settling.due_at == pytest.approx(due_at)

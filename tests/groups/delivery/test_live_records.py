@@ -1532,7 +1532,7 @@ def test_acks_that_nobody_waits_for_share_fewer_entries(then: str) -> None:
         a.ack(C)
     elif then == "nacks":
         a.settle(nacks=[bus_pb2.Nack(slot=a.slot("t", 0), offset=2)], may_wait=True)
-    world.advance(7 * delay if then == "nothing" else delay)
+    world.advance(47 * delay if then == "nothing" else delay)
     assert world.floor() == (3 if then == "acks" else 2)
 
 
