@@ -43,6 +43,11 @@ class Notifications:
         if session.hello.takes_replays and session.welcomed and session.offer is not self._state.offer:
             session.offer = self._state.offer
             return bus_pb2.SubscribeResponse(replay=session.offer)
+        if news and session.committed and session.confirmed and session.holder.share.is_handler:
+            # A delivery without records carries both in one message. Only handlers are known to accept one.
+            message = bus_pb2.SubscribeResponse()
+            self.carry_news(session, message.delivery)
+            return message
         # Committed offsets go first, so that a member that waits for a confirmation already has them.
         if news and session.committed:
             return bus_pb2.SubscribeResponse(committed=self._committed(session))

@@ -35,6 +35,8 @@ logger = logging.getLogger("holdfast.rpc.services.member_session")
 _FIRST_KINDS = ("start", "ack", "credit")
 #: While a member's queue of responses is full, the broker checks the queue at this interval.
 _CLOGGED_S = 0.01
+#: No handler waits for committed offsets, so those of its transactions wait this long for a delivery.
+_COMMITTED_DELAY_S = 0.1
 
 
 class MemberSession:
@@ -256,8 +258,9 @@ class MemberSession:
             self._news_at = None
             return False
         now = self._loop.time()
-        if self._news_at is None:
-            self._news_at = now + self._settings.news_delay
+        is_awaited = session.confirmed or not session.holder.share.is_handler
+        at = now + (self._settings.news_delay if is_awaited else _COMMITTED_DELAY_S)
+        self._news_at = min(self._news_at or at, at)
         return now >= self._news_at or not session.holder.in_flight or session.clogged
 
     def _next_control(self, *, news: bool) -> bytes | None:
