@@ -68,15 +68,15 @@ def scene():
 
 
 @pytest.fixture
-def heard(monkeypatch):
+def received(monkeypatch):
     """Count the kinds of the messages that members get."""
-    kinds, hear = Counter(), MemberCore.hear
+    kinds, receive = Counter(), MemberCore.receive
 
     def count(core, response):
         kinds[response.WhichOneof("kind")] += 1
-        return hear(core, response)
+        return receive(core, response)
 
-    monkeypatch.setattr(MemberCore, "hear", count)
+    monkeypatch.setattr(MemberCore, "receive", count)
     return kinds
 
 
@@ -113,18 +113,18 @@ def test_only_a_crash_of_both_leader_and_worker_repeats_records(scene, event, mo
     assert min(most, 15) <= len(scene.calls) - 100 <= most
 
 
-def test_a_handler_gets_its_confirmations_and_committed_offsets_in_one_message(scene, heard):
+def test_a_handler_gets_its_confirmations_and_committed_offsets_in_one_message(scene, received):
     scene.publish(1)
     scene.start_worker("a", 0)
     scene.wait_for_calls(1)
     scene.sim.run_for(0.6)
-    assert (scene.lag(), heard["delivery"], heard["committed"]) == (0, 2, 0)
+    assert (scene.lag(), received["delivery"], received["committed"]) == (0, 2, 0)
 
 
-def test_a_busy_handler_is_not_sent_the_committed_offset_of_each_transaction(scene, heard):
+def test_a_busy_handler_is_not_sent_the_committed_offset_of_each_transaction(scene, received):
     scene.publish(40)
     scene.start_worker("a", 0.005, semantics="exactly_once")
     scene.wait_for_calls(40)
     scene.sim.run_for(0.2)
     assert scene.lag() == 0
-    assert 1 <= heard["committed"] <= 8
+    assert 1 <= received["committed"] <= 8

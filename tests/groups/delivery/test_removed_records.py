@@ -77,7 +77,7 @@ def test_a_parked_record_that_is_removed_is_settled_and_frees_its_key(kind):
     client.session.notify = lambda: woken.append(True)
     remove(world, 0)
     assert woken
-    world.settle_down()
+    world.advance(0.3)  # Nobody waits for this write, so it takes the long interval.
     assert (offsets(client), world.retries(), world.floor()) == ([0, 1], {}, 1)
 
 
