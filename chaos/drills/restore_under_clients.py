@@ -11,7 +11,7 @@ from holdfast import backup
 from holdfast.chaos.drills.scene import Drill, Scene
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.restored_clients import RestoredClients
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 
 
 class RestoreUnderClients(Drill):

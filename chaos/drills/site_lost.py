@@ -13,7 +13,7 @@ from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.drills.scene import Drill, Scene
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.restored_clients import RestoredClients
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 
 _LOSES, _RETURNS = "promotion-loses-more", "old-site-returns"
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import holdfast
 from holdfast.chaos.soak.activity import PATIENCE_S, connect
 from holdfast.chaos.soak.ledger import Ledger
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 
 TOPIC = "soak"
 GROUP = "soakers"

@@ -24,8 +24,8 @@ from holdfast.client.publishing.batches import TURNS
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import from_rpc, is_from_broker, is_uncertain
-from holdfast.client.transport.tasks import settle
 from holdfast.common.priorities import parse_priority
+from holdfast.common.tasks import settle
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

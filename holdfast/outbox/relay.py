@@ -19,9 +19,9 @@ from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import MAX_RECORDS
 from holdfast.client.telemetry.metrics import client_metrics
-from holdfast.client.transport.tasks import cancel
 from holdfast.common.backoff import doubled
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
+from holdfast.common.tasks import cancel
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, PermissionDeniedError
 from holdfast.outbox.rows import Backlog, Row, RowIdentity, Rows
 

@@ -58,8 +58,8 @@ from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
 from holdfast.client.transport.survey import Survey
-from holdfast.client.transport.tasks import cancel
 from holdfast.cluster.group_definition import sources_of
+from holdfast.common.tasks import cancel
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.outbox.relay import Relay
 from holdfast.records import decode_batch

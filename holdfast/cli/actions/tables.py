@@ -12,6 +12,7 @@ from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.output.printing import text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import wants_json
+from holdfast.common.tasks import cancel
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.plain_text import readable
 
@@ -30,8 +31,7 @@ async def print_table_of(bus: holdfast.Client, topic: str, key: str | None, *, f
         try:
             await stack.enter_async_context(table)
         finally:
-            showing.cancel()
-            await asyncio.gather(showing, return_exceptions=True)
+            await cancel([showing])
         # Nothing is awaited from here to the last row, so the changes begin exactly behind the rows.
         changes = table.changes()
         if key is not None and key not in table and not follow:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Awaitable, Callable, Collection, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from operator import countOf
 from typing import Any, TypeVar
@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import holdfast
 from holdfast.cli.framework.options import find_target
 from holdfast.common.target import CERTIFICATE_PORT
+from holdfast.common.tasks import cancel
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 T = TypeVar("T")
@@ -101,7 +102,7 @@ async def _find_listener(addresses: list[str]) -> None:
             tries = {each: address for each, address in tries.items() if not each.done() or each.result()}
         raise UnavailableError("connections are refused, or get no answer")
     finally:
-        await _cancel(tries)
+        await cancel(list(tries))
 
 
 async def requires_tls(endpoints: str) -> TlsError | None:
@@ -152,13 +153,7 @@ async def takes_connections(address: str) -> bool:
                 return True
         return False
     finally:
-        await _cancel(tries)
-
-
-async def _cancel(tries: Collection[asyncio.Task[bool]]) -> None:
-    for each in tries:
-        each.cancel()
-    await asyncio.gather(*tries, return_exceptions=True)
+        await cancel(tries)
 
 
 def _seconds_to_wait() -> float:

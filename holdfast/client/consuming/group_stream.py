@@ -19,8 +19,8 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import check_filter_level
-from holdfast.client.transport.tasks import cancel, settle
 from holdfast.common.alarm import Alarm
+from holdfast.common.tasks import cancel, settle
 from holdfast.errors import ClosedError, HoldfastError, InternalError, NoLeaderError, UnavailableError
 from holdfast.v1 import bus_pb2
 

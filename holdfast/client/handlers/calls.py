@@ -12,7 +12,7 @@ from typing import Any
 
 from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timers
-from holdfast.client.transport.tasks import retrieve_exception
+from holdfast.common.tasks import retrieve_exception
 
 logger = logging.getLogger(__name__)
 

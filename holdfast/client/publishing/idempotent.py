@@ -28,7 +28,7 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.tasks import settle
+from holdfast.common.tasks import settle
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

@@ -36,7 +36,7 @@ from holdfast.client.telemetry.publish_spans import PublishSpans, ending
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.tasks import cancel, retrieve_exception
+from holdfast.common.tasks import cancel, retrieve_exception
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

@@ -18,7 +18,7 @@ from holdfast.client.tables.changes import Changes
 from holdfast.client.tables.follower import Follower
 from holdfast.client.tables.rows import Rows, RowsView, stored_key
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

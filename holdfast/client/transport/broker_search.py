@@ -14,8 +14,8 @@ import grpc
 
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.first_call import first_call
-from holdfast.client.transport.tasks import cancel
 from holdfast.common.backoff import doubled
+from holdfast.common.tasks import cancel
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

@@ -30,9 +30,9 @@ from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
 from holdfast.client.transport.shared_requests import SharedRequests
-from holdfast.client.transport.tasks import cancel, log_crash
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.wake_check import check_after_sleep
+from holdfast.common.tasks import cancel, log_crash
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

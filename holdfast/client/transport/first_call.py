@@ -13,7 +13,7 @@ import grpc
 from google.protobuf.message import Message
 
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 from holdfast.v1.methods import Method
 
 _Request = TypeVar("_Request", bound=Message)

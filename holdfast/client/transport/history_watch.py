@@ -15,7 +15,7 @@ import grpc
 
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.history import KnownHistory
-from holdfast.client.transport.tasks import cancel, log_crash
+from holdfast.common.tasks import cancel, log_crash
 from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
 from holdfast.v1.methods import Cluster
 

@@ -10,7 +10,7 @@ import grpc
 
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
 from holdfast.v1.methods import Cluster
 

@@ -10,7 +10,7 @@ import grpc
 from holdfast.client.transport.election_watch import ElectionWatch
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.single_flight import SharedLook
-from holdfast.client.transport.tasks import cancel
+from holdfast.common.tasks import cancel
 from holdfast.v1 import cluster_pb2
 from holdfast.v1.methods import Cluster
 

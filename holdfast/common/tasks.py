@@ -7,7 +7,7 @@ import logging
 from collections.abc import Sequence
 from typing import Any
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("holdfast.client")
 
 
 def log_crash(task: asyncio.Task[Any]) -> None:
