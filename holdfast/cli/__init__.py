@@ -23,8 +23,8 @@ def main() -> None:
     # In a worker, the application's own gRPC clients keep their defaults.
     if not re.match(r"(--context[ =]\S+ )*run( |$)", " ".join(sys.argv[1:])):
         _configure_grpc()
-    # Whoever stops a consumer by SIGTERM wants its group left in order, as after Ctrl-C. That is heard, too,
-    # where a script has what it runs in the background ignore it.
+    # SIGTERM acts like Ctrl-C, so that a consumer leaves its group cleanly. A shell makes background jobs
+    # ignore SIGINT, so its default handler is restored first.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     if sys.argv[1:2] == ["serve"]:
@@ -43,7 +43,7 @@ def main() -> None:
 
 def _configure_grpc() -> None:
     """Set the variables that gRPC reads once, when it is imported."""
-    # gRPC's core writes to standard error what is no news here: each stranger on a port, each port in use.
+    # Otherwise gRPC's core logs each failed handshake and each port in use to standard error.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     # A broker's sockets are read by gRPC's poller thread itself. With EventEngine, the default, two more
     # threads wake for each message: a tenth of a member's round trip. gRPC ignores switches that it lacks.
@@ -51,17 +51,17 @@ def _configure_grpc() -> None:
 
 
 def _open_streams() -> None:
-    """Have standard streams take everything; those that were closed (``holdfast serve >&-``) lead nowhere.
+    """Open closed standard streams on the null device, and let standard output accept every character.
 
-    Left closed, their numbers would go to the next files that are opened, and what is written for a person
-    into these.
+    After ``holdfast serve >&-``, the next opened file would get the closed stream's descriptor, and messages
+    for the user would be written into that file.
     """
     for number, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
         if getattr(sys, name) is None:
-            os.open(os.devnull, os.O_RDWR)  # takes the lowest number that is free: this one
-            setattr(sys, name, open(number, mode, closefd=False))  # noqa: SIM115  (for as long as we live)
+            os.open(os.devnull, os.O_RDWR)  # It gets the lowest free descriptor, which is this one.
+            setattr(sys, name, open(number, mode, closefd=False))  # noqa: SIM115  (It stays open.)
     if isinstance(sys.stdout, io.TextIOWrapper):
-        # A terminal that cannot show a character is shown its number, as on standard error.
+        # A character that the terminal cannot show is printed as an escape, as on standard error.
         # Windows would write to pipes and files in its local code page, which breaks JSON.
         encoding = "utf-8" if sys.platform == "win32" else None
         sys.stdout.reconfigure(encoding=encoding, errors="backslashreplace")

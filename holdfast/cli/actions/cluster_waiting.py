@@ -26,7 +26,7 @@ _PAUSE_S = 0.25
 async def wait_until_ready(
     bus: Client, timeout: float, *, quiet: bool, endpoints: str = DEFAULT_ENDPOINTS
 ) -> tuple[ClusterHealth, str]:
-    """Return the last view of the cluster, and what is still not ready after the timeout; else an empty text.
+    """Return the last view of the cluster, and what is still not ready after the timeout, or an empty text.
 
     A round of questions always gets its full time, so that a slow broker is not reported as absent.
 
@@ -38,7 +38,7 @@ async def wait_until_ready(
         HoldfastError: no broker answers, or all refuse the caller, when the timeout ends.
     """
     deadline = time.monotonic() + timeout
-    told = ""
+    reported = ""
     while True:
         try:
             view = await bus.cluster_health(readiness=True, timeout=_ANSWER_S)
@@ -52,9 +52,9 @@ async def wait_until_ready(
             missing = ", ".join(f"{each.node_id} {each.unready}" for each in view.brokers if each.unready)
             if not missing or time.monotonic() >= deadline:
                 return view, missing
-        if missing != told and not quiet:
+        if missing != reported and not quiet:
             note(f"waiting: {missing}")
-        told = missing
+        reported = missing
         await asyncio.sleep(_PAUSE_S)
 
 

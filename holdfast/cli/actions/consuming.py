@@ -42,7 +42,7 @@ class ConsumeRequest:
     limit: int | None
     idle: float | None
     name: str
-    wants: MemberRequest = MemberRequest()
+    member: MemberRequest = MemberRequest()
 
 
 class Outages:
@@ -78,7 +78,7 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:
     group = await _group(bus, request.group)
     existing = None if group is None or group.implicit else group.definition
     outages = Outages(request.group)
-    if existing is None and not request.wants.given:
+    if existing is None and not request.member.given:
         async with bus.subscribe(
             list(request.topics),
             request.group,
@@ -95,18 +95,20 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:
         request.group,
         definition,
         max_in_flight=100,
-        member_id=request.wants.id,
+        member_id=request.member.id,
         name=request.name or None,
         on_event=outages.on_event,
-    ) as member:
-        member.resume(request.limit)  # An at-most-once group would lose records beyond the limit.
+    ) as membership:
+        membership.resume(request.limit)  # An at-most-once group would lose records beyond the limit.
         try:
-            await _print(request, aiter(member), write, (lambda record: record.ack()) if settles else None)
+            await _print(
+                request, aiter(membership), write, (lambda record: record.ack()) if settles else None
+            )
         except asyncio.CancelledError:
-            while not settles and (record := member.take_one()) is not None:
+            while not settles and (record := membership.take_one()) is not None:
                 write(record)  # The record is already settled, so no other member would get it.
             raise
-        await member.settled()
+        await membership.settled()
 
 
 async def _group(bus: holdfast.Client, name: str) -> GroupInfo | None:
@@ -118,7 +120,7 @@ async def _group(bus: holdfast.Client, name: str) -> GroupInfo | None:
 
 def _definition(request: ConsumeRequest, existing: GroupDefinition | None) -> GroupDefinition:
     """Return the definition that the member asks for. It holds only the options that the user gave."""
-    wants, fields = request.wants, dict[str, Any]()
+    member, fields = request.member, dict[str, Any]()
     if existing is None:
         fields |= {"topics": request.topics, "start": request.start}
     elif existing.semantics == "exactly_once":
@@ -133,12 +135,12 @@ def _definition(request: ConsumeRequest, existing: GroupDefinition | None) -> Gr
         )
     else:
         fields |= {"topics": existing.topics, "patterns": existing.patterns}
-    if wants.ordering is not None:
-        fields["ordering"] = wants.ordering
-    if wants.attempts is not None:
-        fields["retry"] = Retry(attempts=wants.attempts)
-    if wants.dead_letter is not None:
-        fields["dead_letter"] = "" if wants.dead_letter == "none" else wants.dead_letter
+    if member.ordering is not None:
+        fields["ordering"] = member.ordering
+    if member.attempts is not None:
+        fields["retry"] = Retry(attempts=member.attempts)
+    if member.dead_letter is not None:
+        fields["dead_letter"] = "" if member.dead_letter == "none" else member.dead_letter
     return GroupDefinition(**fields)
 
 

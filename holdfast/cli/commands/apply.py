@@ -66,10 +66,8 @@ def apply(
     async def prepare(bus: Client) -> tuple[plan.Plan, str]:
         surveyed = names or (["*"] if check or strict else [])
         found = await plan.plan(bus, setup, scratch_like, authorise=not check, strict=strict, names=surveyed)
-        return (
-            found,
-            f"cluster {(await bus.status()).cluster_id} at {', '.join(find_target(session.endpoints)[0])}",
-        )
+        addresses = ", ".join(find_target(session.endpoints)[0])
+        return found, f"cluster {(await bus.status()).cluster_id} at {addresses}"
 
     setup, shown = SetupFiles(*files), ", ".join(map(str, files))
     (changes, left), cluster = session.call(prepare)

@@ -1,4 +1,4 @@
-"""``holdfast archive``: set, inspect and verify the archive of old records."""
+"""Defines ``holdfast archive``, which sets, inspects and verifies the archive of old records."""
 
 from __future__ import annotations
 

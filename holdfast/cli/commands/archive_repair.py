@@ -1,4 +1,4 @@
-"""``holdfast archive repair`` and ``forget``: the ways out when objects are missing or damaged."""
+"""Defines ``holdfast archive repair`` and ``forget``, for objects that are missing or damaged."""
 
 from __future__ import annotations
 

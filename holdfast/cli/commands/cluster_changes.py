@@ -1,4 +1,4 @@
-"""``holdfast cluster found | add | remove | replace | lead | switch | upgrade``: changes of a cluster."""
+"""Defines the commands of ``holdfast cluster`` that change the members, the leader or the feature level."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _KEEP_DATA = "keep its data directory until `holdfast export-lost` has saved the
 _QUIET_S = 5.0
 #: The command stops waiting for a new broker that the leader has not reached for this many seconds.
 _UNREACHABLE_S = 10.0
-#: A distant standby of a busy cluster always lags a little. A lag below these seconds counts as caught up.
+#: A standby with less lag than this has caught up. A distant standby of a busy cluster never reaches 0.
 _CAUGHT_UP_S = 1.0
 
 NewBroker = Annotated[

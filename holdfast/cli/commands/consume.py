@@ -1,4 +1,4 @@
-"""``holdfast consume``: read as a member of a group, acknowledging what was printed."""
+"""Defines ``holdfast consume``, which prints and acknowledges a group's records."""
 
 from __future__ import annotations
 
@@ -88,6 +88,6 @@ def consume(
         limit=limit,
         idle=idle,
         name=name,
-        wants=MemberRequest(member, ordering, attempts, dead_letter),
+        member=MemberRequest(member, ordering, attempts, dead_letter),
     )
     session.call(lambda bus: print_group(bus, request))

@@ -1,4 +1,4 @@
-"""``holdfast cut``: name the present moment in all topics."""
+"""Defines ``holdfast cut``, which names the current moment in all topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast delayed``: lists and cancels the records that wait for their due time."""
+"""Defines ``holdfast delayed``, which lists and cancels the records that wait for their due time."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from holdfast.text.plain_text import readable
 
 app = typer.Typer(no_args_is_help=True, help="List and cancel records that were published with a delay.")
 
-#: Characters of a value that a table shows.
+#: The table shows at most this many characters of a value.
 _SHOWN = 60
 
 

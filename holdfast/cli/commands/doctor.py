@@ -1,4 +1,4 @@
-"""``holdfast doctor``: what needs a person now."""
+"""Defines ``holdfast doctor``, which shows the problems that need a person."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast erase``: makes the records of keys unreadable on all brokers."""
+"""Defines ``holdfast erase``, which makes the records of keys unreadable on all brokers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast export-lost``: saves the records that only a fenced or foreign broker has."""
+"""Defines ``holdfast export-lost``, which saves the records that only a fenced or foreign broker has."""
 
 from __future__ import annotations
 

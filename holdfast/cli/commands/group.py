@@ -1,4 +1,4 @@
-"""``holdfast group``: list, describe, create, update and delete consumer groups."""
+"""Defines ``holdfast group``, which manages consumer groups."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def describe(session: Session, name: Group) -> Result:
         try:
             return group, await bus.diagnose_group(name, timeout=session.timeout)
         except (FailedPreconditionError, PermissionDeniedError):
-            # Earlier releases have no diagnosis, and it needs a grant to consume. The rest is still shown.
+            # The diagnosis needs newer brokers and a grant to consume. The group is shown without it.
             return group, None
 
     return group_result(*session.call(ask))

@@ -1,4 +1,4 @@
-"""``holdfast group lag``: how far groups are behind."""
+"""Defines ``holdfast group lag``, which shows how far groups are behind."""
 
 from __future__ import annotations
 

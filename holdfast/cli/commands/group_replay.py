@@ -1,4 +1,4 @@
-"""Implements ``holdfast group replay``: a running group gets records that it has handled once more."""
+"""Defines ``holdfast group replay``, which delivers old records to a running group again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast group retry``, ``dead-letter`` and ``discard``: act on one stuck record."""
+"""Defines ``holdfast group retry``, ``dead-letter`` and ``discard``, which act on one stuck record."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast up`` and ``down``: three brokers and their console on this machine, in the background."""
+"""Defines ``holdfast up`` and ``down``, which start and stop three local brokers and their console."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def up(
         try:
             url = start_console(brokers, started, timeout)
         except HoldfastError as error:
-            # The brokers are useful without it.
+            # The brokers are useful without the console.
             note(f"the console was not started: {error}")
     rows = [
         {

@@ -1,4 +1,4 @@
-"""``holdfast publish``: records from arguments, lines, NDJSON or CSV."""
+"""Defines ``holdfast publish``, which publishes records from arguments, lines, NDJSON or CSV."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast push``: delivers a topic's records to a webhook."""
+"""Defines ``holdfast push``, which delivers a topic's records to a webhook."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast recover``: go on from one broker when the others are lost for good."""
+"""Defines ``holdfast recover``, which makes a cluster of one broker when the others are lost for good."""
 
 from __future__ import annotations
 

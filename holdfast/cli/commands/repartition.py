@@ -1,4 +1,4 @@
-"""Implements ``holdfast repartition``: a topic gets other partitions or keys, as a new topic."""
+"""Defines ``holdfast repartition``, which moves a topic to a new one with other partitions or keys."""
 
 from __future__ import annotations
 

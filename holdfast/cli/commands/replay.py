@@ -1,4 +1,4 @@
-"""``holdfast replay``: read records from anywhere, without a group."""
+"""Defines ``holdfast replay``, which prints stored records without a group."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Implements ``holdfast route``: the brokers copy the records that match a condition into another topic."""
+"""Defines ``holdfast route``, which has the brokers copy matching records into another topic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast schedule``: publishes a record at each tick of a cron expression or an interval."""
+"""Defines ``holdfast schedule``, which publishes a record at regular times."""
 
 from __future__ import annotations
 

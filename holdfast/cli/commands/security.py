@@ -1,4 +1,4 @@
-"""``holdfast security``: certificates of brokers and clients."""
+"""Defines ``holdfast security``, which manages the certificates of brokers and clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast serve``: one broker in the foreground."""
+"""Defines ``holdfast serve``, which runs one broker in the foreground."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def serve(
 
         run(settings)
     except (ConfigurationError, DataDirectoryError) as error:
-        # Only systemd is told that another start would fail too, because scripts expect status 1.
+        # A special status stops systemd from restarting the broker. Scripts still expect status 1.
         if not systemd.is_supervised() or systemd.is_transient(error):
             raise
         report(error, as_json=wants_json())

@@ -1,4 +1,4 @@
-"""``holdfast table``: print the latest value of each key of a topic."""
+"""Defines ``holdfast table``, which prints the latest value of each key of a topic."""
 
 from __future__ import annotations
 

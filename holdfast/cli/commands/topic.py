@@ -1,4 +1,4 @@
-"""``holdfast topic``: create, list, describe, update, compact and delete topics."""
+"""Defines ``holdfast topic``, which manages topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast export`` and ``import``: the records of a topic in a file, and back."""
+"""Defines ``holdfast export`` and ``import``, which copy a topic's records to a file and back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``holdfast vacuum``: removes the bytes of erased records from a stopped broker's files."""
+"""Defines ``holdfast vacuum``, which removes the bytes of erased records from a stopped broker's files."""
 
 from __future__ import annotations
 

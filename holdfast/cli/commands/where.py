@@ -1,4 +1,4 @@
-"""``holdfast where``: what became of an event in each group."""
+"""Defines ``holdfast where``, which shows what happened to a record in each group."""
 
 from __future__ import annotations
 

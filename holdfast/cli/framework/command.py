@@ -88,7 +88,7 @@ class Command:
         self._connects = function.__code__.co_varnames[:1] == ("session",)
         self._timeout = timeout if self._connects else None
         self.__name__, self.__doc__ = function.__name__, function.__doc__
-        self.__annotations__ = {}  # Typer asks for them, but the signature has the types.
+        self.__annotations__ = {}  # Typer requires this attribute, but takes the types from the signature.
 
     @cached_property
     def __signature__(self) -> Signature:

@@ -89,7 +89,7 @@ class LocalBrokers:
             try:
                 leader = self._wait_leader(started, timeout)
             except FailedPreconditionError:
-                # All or nothing: the others would wait for the one that cannot start.
+                # The other brokers are stopped, because they would wait for the one that cannot start.
                 stop(list(started))
                 raise
             return Started(leader, tuple(broker.node_id for broker in started))

@@ -21,7 +21,7 @@ from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
 from holdfast.text.time_text import epoch_us, format_time
 
-#: What a terminal may take for a command, or shows in another order, and JSON does not escape by itself.
+#: The control characters and marks of text direction that JSON does not escape by itself.
 _UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 #: A command that is a whole line, or that ends a line after a colon.
 _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
@@ -29,7 +29,7 @@ _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
 
 def to_json(value: object) -> str:
     """Return one line of JSON that is safe in a terminal. The values may be dataclasses and datetimes."""
-    # A terminal of another encoding shows escapes; programs read the same from them.
+    # If the output is not UTF-8, other characters than ASCII are escaped. A JSON parser restores them.
     ascii_only = not (sys.stdout.encoding or "").lower().startswith("utf")
     text = json.dumps(value, ensure_ascii=ascii_only, separators=(",", ":"), default=_json_value)
     return text if text.isprintable() else _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
