@@ -33,6 +33,7 @@ from holdfast.text.shell import command
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
+_DIAGNOSES_SECONDS = 2
 #: At least this many groups are examined, because the groups that are furthest behind may be healthy.
 _EXAMINED = 100
 #: A record counts as stuck only after this time, unless it has failed three times or is parked.
@@ -121,7 +122,12 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
 
 async def groups_on_time(bus: Client, summary: Summary) -> frozenset[str]:
     """Return the groups of a summary that only seem to be behind."""
-    return _on_time(await _Checks(bus, None).diagnoses(_troubled(summary)))
+    try:
+        # Any broker gives a summary, so its list must not wait for a leader.
+        async with asyncio.timeout(_DIAGNOSES_SECONDS):
+            return _on_time(await _Checks(bus, None).diagnoses(_troubled(summary)))
+    except TimeoutError:
+        return frozenset()
 
 
 class _Checks:

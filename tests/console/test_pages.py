@@ -110,6 +110,16 @@ async def test_a_long_job_is_shown_as_running_until_its_time_is_over(shop):
         assert "on time" not in await get(shop, "/groups")
 
 
+@pytest.mark.slow
+async def test_the_list_of_groups_does_not_wait_for_a_leader(shop, monkeypatch):
+    await shop.bus.publish("orders", b"1", key="ada")
+    async with shop.bus.join("billing"):
+        await shop.test.advance(70)
+        monkeypatch.setattr("holdfast.operations.checkup._DIAGNOSES_SECONDS", 0.01)
+        monkeypatch.setattr(shop.bus, "diagnose_group", lambda *_, **__: asyncio.Event().wait())
+        assert "behind</" in await asyncio.wait_for(get(shop, "/groups"), 20)
+
+
 def offsets(stream):
     rows = "".join(each["data"] for each in stream if each["event"] == "rows")
     return [int(each) for each in re.findall(r'href="/topics/orders/0/(\d+)"', rows)]
