@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, islice
 
-from holdfast.cluster.delivery.group.assessment import RUNNING, STUCK, Assessment, assess
+from holdfast.cluster.delivery.group.assessment import Assessment, assess
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
@@ -221,7 +221,7 @@ class _Round:
 
 def _shown(group: str, lag: FlowLag, assessed: Assessment, now_us: int) -> GroupLag:
     behind = max(now_us, lag.last_append_us) - lag.oldest_append_us if lag.records else 0
-    counts = lag.retrying, lag.parked, assessed.count(RUNNING), assessed.count(STUCK)
+    counts = lag.retrying, lag.parked, assessed.running, assessed.stuck
     return GroupLag(
         group, lag.topic, lag.key[1], lag.records, behind / 1e6, *counts, assessed.overdue_seconds
     )

@@ -239,3 +239,24 @@ async def test_the_diagnosis_names_a_topic_that_no_worker_reads(world, ordering)
     found = await bus.diagnose_group("g")
     assert (found.bottleneck, found.more_workers_help) == ("no members", True)
     assert found.in_words().startswith("no worker reads topic refunds, which has 3 records")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+async def test_jobs_of_four_minutes_in_several_ordered_partitions_are_never_stuck(world, semantics):
+    test, bus = world
+    await bus.create_topic("u", partitions=3)
+    ends = asyncio.Semaphore(0)
+
+    @test.subscriber("u", ordering="partition", semantics=semantics, **QUIET)
+    async def work(value: int):
+        await ends.acquire()
+
+    for key in "abcdef":
+        await bus.publish_many("u", range(2), [key] * 2)
+        await test.advance(2)
+    for _ in range(12):
+        await test.advance(240)
+        assert set(await statuses(bus)) == {"running"}
+        ends.release()
+        await asyncio.sleep(0)

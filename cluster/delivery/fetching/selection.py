@@ -344,7 +344,9 @@ class Selection:
         fetched, holder = self._fetched, self._holder
         if not fetched.records:
             return fetched if self._came_to_due or self._looked_at >= MOST_LOOKED_AT else None
-        if not fetched.spent:
+        if fetched.spent:
+            holder.handouts.last_outcome = self._now
+        else:
             holder.lease = fetched.lease = self._lease
             holder.load.sent(fetched.records, fetched.bytes)
             holder.share.sent += fetched.records

@@ -5,15 +5,17 @@ A scrape calls this on its own thread, so the code changes nothing, and copies w
 
 from __future__ import annotations
 
-from collections import Counter
+import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
-from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.delivery.partition.leases import Holder, Lease
+from holdfast.cluster.group_definition import Semantics
 from holdfast.storage.retries import NEVER_US, RetryRow
 from holdfast.v1 import groups_pb2
 from holdfast.v1.groups_pb2 import RecordStatus
@@ -43,14 +45,16 @@ class Assessed(NamedTuple):
 
 
 class Assessment(NamedTuple):
-    """Holds a partition's assessed records by offset, and the age of its oldest record that is overdue."""
+    """Holds a partition's assessed records by offset, how many run, and the age of the oldest overdue one."""
 
     records: dict[int, Assessed]
+    running: int = 0
     overdue_seconds: float = 0.0
 
-    def count(self, status: RecordStatus) -> int:
-        """Count the records in one status."""
-        return sum(each.status == status for each in self.records.values())
+    @property
+    def stuck(self) -> int:
+        """Count the records that need a person."""
+        return sum(each.status == STUCK for each in self.records.values())
 
 
 def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, now_us: int) -> Assessment:
@@ -64,22 +68,42 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
         return Assessment({})
     records = {offset: Assessed(_of_failed(row, now_us), row) for offset, row in lags.retries(lag)}
     partition = None if group is None else group.state.partitions.get(lag.key)
+    leases: list[Lease] = []
     if group is not None and partition is not None:
-        for offset, holder, held, is_in_time in _calls(group, partition.flow, now):
+        flow = partition.flow
+        leases = flow.leases.copy(max(_MAX_LEASES // (len(group.state.partitions.by_key) or 1), _FEW_LEASES))
+        for offset, holder, held, is_in_time in _calls(group, flow, leases, now):
             row = records[offset].retry if offset in records else None
             is_running = is_in_time and not (row and _keeps_failing(row, now_us))
             records[offset] = Assessed(RUNNING if is_running else STUCK, row, holder, held)
     waiting = {offset for offset, each in records.items() if each.status == WAITING}
+    running = {offset: each.held for offset, each in records.items() if each.status == RUNNING}
+    count = len(running) or int(group is not None and _runs_settled_records(group, lag.topic, now))
     if (lag.is_ordered and lag.first in waiting) or (group and _is_held_back(group, lag.topic, now)):
-        return Assessment(records)
-    on_time = waiting | {offset for offset, each in records.items() if each.status == RUNNING}
+        return Assessment(records, count)
+
+    def age_except(offsets: set[int]) -> float:
+        oldest_us = lags.oldest_except(lag, offsets)
+        return (max(now_us, lag.last_append_us) - oldest_us) / 1e6 if oldest_us else 0.0
+
+    on_time, behind_calls = waiting | running.keys(), set[int]()
     if partition is not None and isinstance(partition.flow, KeyedFlow):
         queues = partition.flow.key_queues
         for queue_id, first in queues.waiting.copy().items():
             if first in waiting:
                 on_time.update(queues.queues.get(queue_id) or ())
-    oldest_us = lags.oldest_except(lag, on_time)
-    return Assessment(records, (max(now_us, lag.last_append_us) - oldest_us) / 1e6 if oldest_us else 0.0)
+        busy = {it.queue_id for it in leases if it.queue_id and it.first in running}
+        behind_calls.update(it.first for it in leases if it.queue_id in busy)
+        for queue_id in busy:
+            behind_calls.update(queues.queues.get(queue_id) or ())
+    # No further worker could begin a record that is in order behind a running call, so the call's time does
+    # not count. A backlog that is older than the call still does.
+    overdue, longest = age_except(on_time), max(running.values(), default=0.0)
+    if lag.is_ordered and lag.first in running and group and (owner := records[lag.first].holder):
+        overdue = max(0.0, overdue - min(running[lag.first], _allowed_seconds(group, owner)))
+    elif behind_calls - on_time:
+        overdue = max(age_except(on_time | behind_calls), overdue - longest)
+    return Assessment(records, count, overdue)
 
 
 def _keeps_failing(row: RetryRow, now_us: int) -> bool:
@@ -100,29 +124,62 @@ def _of_failed(row: RetryRow, now_us: int) -> RecordStatus:
     return RETRYING if is_suspect or is_recent else STUCK
 
 
-def _calls(group: LiveGroup, flow: Flow, now: float) -> Iterator[tuple[int, Holder, float, bool]]:
+def _calls(
+    group: LiveGroup, flow: Flow, leases: list[Lease], now: float
+) -> Iterator[tuple[int, Holder, float, bool]]:
     """Yield the records that members have probably begun: offset, member, seconds, and whether in time."""
-    definition, begun = group.state.definition, Counter[Holder]()
-    shortest = max(_CALL_SECONDS, definition.max_lease_ms / 1_000, definition.ack_timeout_ms / 1_000)
-    for lease in flow.leases.copy(max(_MAX_LEASES // (len(group.state.partitions.by_key) or 1), _FEW_LEASES)):
+    begun: dict[Holder, int] = {}
+    for lease in leases:
         holder = lease.holder.lender or lease.holder
+        if not (offsets := range(lease.first, lease.end)[: holder.concurrency - begun.get(holder, 0)]):
+            continue
+        begun[holder] = begun.get(holder, 0) + len(offsets)
         began = holder.began(flow.key, lease)
         held = 0.0 if began is None else now - began
-        is_in_time = held <= max(shortest, holder.call_seconds + _GRACE_SECONDS)
-        for offset in range(lease.first, lease.end)[: holder.concurrency - begun[holder]]:
-            begun[holder] += 1
+        is_in_time = held <= _allowed_seconds(group, holder) or _awaits_turn(group, holder, held, now)
+        for offset in offsets:
             yield offset, holder, held, is_in_time or now < flow.extended_until(offset)
+
+
+def _allowed_seconds(group: LiveGroup, holder: Holder) -> float:
+    definition = group.state.definition
+    declared = max(definition.max_lease_ms, definition.ack_timeout_ms) / 1_000
+    return max(_CALL_SECONDS, declared, holder.call_seconds + _GRACE_SECONDS)
+
+
+def _awaits_turn(group: LiveGroup, holder: Holder, held: float, now: float) -> bool:
+    """Tell whether a record may have waited for calls in other ordered partitions, which take turns."""
+    state, allowed = group.state, _allowed_seconds(group, holder)
+    turns = math.ceil(len(state.partitions.by_key) / (len(state.members.sessions) or 1) / holder.share.calls)
+    is_moving = holder.handouts.has_long_calls and now - holder.handouts.last_outcome <= allowed
+    # An outcome of a member with one call at a time proves that none of its calls hangs.
+    is_serial = holder.share.is_handler and holder.share.calls == 1
+    return state.owned and is_moving and (is_serial or held <= turns * allowed)
+
+
+def _runs_settled_records(group: LiveGroup, topic: str, now: float) -> bool:
+    """Tell whether a member is full of at-most-once records, which have no leases, and is still in time."""
+    return group.state.definition.semantics == Semantics.AT_MOST_ONCE and any(
+        now - it.holder.handouts.last_outcome <= _allowed_seconds(group, it.holder)
+        for it in _readers(group, topic)
+        if it.willing and not it.holder.takes
+    )
+
+
+def _readers(group: LiveGroup, topic: str) -> Iterator[Session]:
+    return (it for it in list(group.state.members.sessions.values()) if it.hello.reads(topic))
 
 
 def _is_held_back(group: LiveGroup, topic: str, now: float) -> bool:
     """Tell whether a topic's records wait on purpose: for a limit, or because their readers have paused."""
-    readers = [it for it in list(group.state.members.sessions.values()) if it.hello.reads(topic)]
-    if group.sending.rate_limit.is_used_up(now) and any(it.willing for it in readers):
+    if group.sending.rate_limit.is_used_up(now) and any(it.willing for it in _readers(group, topic)):
         return True
-    if group.state.partitions.limits.waiting and any(it.willing and it.holder.takes for it in readers):
+    if group.state.partitions.limits.waiting and any(
+        it.willing and it.holder.takes for it in _readers(group, topic)
+    ):
         return True
     # A handler pauses only when it is in trouble, and a member that holds records may just be full.
-    return bool(readers) and all(
+    return any(_readers(group, topic)) and all(
         it.paused and not (it.breaker_is_open or it.holder.share.is_handler or it.holder.in_flight)
-        for it in readers
+        for it in _readers(group, topic)
     )

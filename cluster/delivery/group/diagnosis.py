@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.group.assessment import STUCK, Assessment, assess
+from holdfast.cluster.delivery.group.assessment import Assessment, assess
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.log.batch_cache import read_tenants
@@ -77,7 +77,7 @@ def diagnose(
         if looked >= MOST_ROWS:
             break
     found = _find_bottleneck(reader, name, group, lags, now)
-    found.stuck = sum(each.count(STUCK) for each in assessed.values())
+    found.stuck = sum(each.stuck for each in assessed.values())
     found.overdue_seconds = max((each.overdue_seconds for each in assessed.values()), default=0.0)
     at_place = assessed.get((found.place.topic, found.place.partition), Assessment({})).records
     if found.bottleneck == groups_pb2.BOTTLENECK_RECORD and found.place.offset in at_place:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -40,6 +41,8 @@ NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
     bus_pb2.NACK_KIND_RELEASE: log_pb2.RETRY_CAUSE_NACK,
 }
 _TOO_OFTEN = "given back too often"
+#: Workers before release 0.8 do not set ``is_planned``, but their traceback names the exception.
+_RETRY_LATER = re.compile(r"^RetryLater(:|$)", re.MULTILINE)
 
 #: The maximum of acks, nacks, extensions and offset runs in a Settle. Each may need a refusal of its own.
 MAX_ITEMS = 16_384
@@ -255,7 +258,7 @@ class SettleHandler(NamedTuple):
                 nack.delay_ms if nack.HasField("delay_ms") and not released else None,
                 receipt,
                 traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
-                is_planned=nack.is_planned,
+                is_planned=nack.is_planned or bool(_RETRY_LATER.search(nack.traceback)),
             )
             self.session.holder.handouts.restart(nack.lease, self.now)
             if kind == bus_pb2.NACK_KIND_RETRY and not charge.is_postponed:

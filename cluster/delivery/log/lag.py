@@ -198,9 +198,7 @@ class LagReader:
         self, flow: bytes, key: Key, state: PartitionState, first: int, skipped: Collection[int]
     ) -> int:
         """Return the append time of the first record that is neither settled nor skipped, or 0."""
-        open_at = _first_open(self._reader, flow, first)
-        while open_at in skipped:
-            open_at = _first_open(self._reader, flow, open_at + 1)
+        open_at = _first_open(self._reader, flow, first, skipped)
         return self._append_time(key, state, open_at) if open_at < state.next_offset else 0
 
     def _append_time(self, key: Key, state: PartitionState, offset: int) -> int:
@@ -223,11 +221,13 @@ def _count(reader: Reader, flow: bytes, first: int, end: int) -> tuple[int, int]
     return total, rows
 
 
-def _first_open(reader: Reader, flow: bytes, first: int) -> int:
-    """Return the first unsettled offset at or after ``first``."""
+def _first_open(reader: Reader, flow: bytes, first: int, skipped: Collection[int] = ()) -> int:
+    """Return the first unsettled offset at or after ``first`` that is not skipped."""
     chunk, bit = divmod(first, bits.CHUNK_BITS)
     while True:
-        ones = bits.trailing_ones(acks.read(reader, flow, chunk) >> bit)
-        if bit + ones < bits.CHUNK_BITS:
-            return chunk * bits.CHUNK_BITS + bit + ones
+        settled = acks.read(reader, flow, chunk)
+        while (bit := bit + bits.trailing_ones(settled >> bit)) < bits.CHUNK_BITS:
+            if (offset := chunk * bits.CHUNK_BITS + bit) not in skipped:
+                return offset
+            bit += 1
         chunk, bit = chunk + 1, 0

@@ -72,7 +72,7 @@ class Session:
             load=Load(hello.prefetch_bytes, hello.concurrency),
             share=RetryShare(hello.calls or hello.concurrency, is_handler=hello.own_topics is not None),
         )
-        self.renewed = now
+        self.renewed = self.holder.handouts.last_outcome = now
         self.awaited_until = 0.0
         self.silent = False
         self.blameless = hello.plain

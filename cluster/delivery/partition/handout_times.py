@@ -6,14 +6,18 @@ from bisect import bisect_left, bisect_right
 
 _MAX_MARKS = 48
 _RESOLUTION_S = 1.0
+_LONG_CALL_S = 30.0
 
 
 class HandoutTimes:
     """Keeps a bounded list of (lease, time) marks: many for recent deliveries, and few for old ones."""
 
-    __slots__ = ("_marks",)
+    __slots__ = ("_marks", "has_long_calls", "last_outcome")
 
     def __init__(self) -> None:
+        #: When the member joined, or a record of it was last settled or has failed.
+        self.last_outcome = 0.0
+        self.has_long_calls = False
         #: The first lease of each period, with the time at which its last second began.
         self._marks: list[tuple[int, float]] = []
 
@@ -31,6 +35,8 @@ class HandoutTimes:
 
     def restart(self, lease: int, now: float) -> None:
         """Note the end of a call, for which the records of its lease and of later ones may have waited."""
+        self.last_outcome = now
+        self.has_long_calls = self.has_long_calls or now - (self.of(lease) or now) > _LONG_CALL_S
         del self._marks[bisect_left(self._marks, (lease,)) :]
         self.note(lease, now)
 

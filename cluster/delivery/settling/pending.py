@@ -63,15 +63,14 @@ class Charge:
     width: int = 0
     #: The member said that ``error`` is only a reason to wait.
     is_planned: bool = False
+    #: When the charge first had to wait for room on the disks.
+    refused_at: float | None = None
 
     @property
     def is_postponed(self) -> bool:
         """Tell whether the member asked for a wait, as opposed to a delay after a failure."""
         is_wait = self.cause == log_pb2.RETRY_CAUSE_NACK and (self.is_planned or not self.error)
         return self.delay_ms is not None and (is_wait or self.cause == log_pb2.RETRY_CAUSE_PARK)
-
-    #: When the charge first had to wait for room on the disks.
-    refused_at: float | None = None
 
     def end(self) -> None:
         """Release the receipt, because the charge is durable or no longer needed."""

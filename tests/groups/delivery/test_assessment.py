@@ -7,6 +7,7 @@ import pytest
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.retry_rules import NACK, next_row
 from holdfast.rpc.telemetry.lag_gauges import LagGauges
+from holdfast.storage import acks
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.live_kit import Client, World, definition
 
@@ -14,15 +15,14 @@ FIRST = ("t", 0, 0)
 SLOWLY = {"initial_ms": 600_000, "max_ms": 600_000}
 
 
-def start(*keys, max_lease_ms=0, **hello):
-    world = World({"t": 1})
-    group = definition(
-        ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=200_000, max_lease_ms=max_lease_ms, retry=SLOWLY
-    )
+def start(*keys, max_lease_ms=0, ordering=bus_pb2.ORDERING_KEY, partitions=1, **hello):
+    world = World({"t": partitions})
+    group = definition(ordering=ordering, ack_timeout_ms=200_000, max_lease_ms=max_lease_ms, retry=SLOWLY)
     client = Client(world, "m", definition=group, **hello)
     world.advance(0.1)
-    world.publish("t", 0, *keys)
-    world.run()
+    for partition in range(partitions):
+        world.publish("t", partition, *keys)
+        world.run()
     return world, client
 
 
@@ -32,8 +32,8 @@ def gauges_after(world, client, seconds):
         client.beat()
         world.advance(100)
     clock = SimpleNamespace(monotonic=lambda: world.now, wall_us=world.stamp_us)
-    (lag,) = LagGauges(world.store, lambda: True, clock, live_group=world.leader.groups.get)().lags
-    return lag.running, lag.stuck, lag.overdue_seconds > 60
+    lags = LagGauges(world.store, lambda: True, clock, live_group=world.leader.groups.get)().lags
+    return sum(it.running for it in lags), sum(it.stuck for it in lags), lags[0].overdue_seconds > 60
 
 
 @pytest.mark.parametrize(("declared", "seconds"), [({}, 200), ({"call_timeout_ms": 900_000}, 900)])
@@ -53,6 +53,53 @@ def test_a_record_behind_a_running_one_is_overdue():
     assert gauges_after(world, client, 200) == (1, 0, True)
 
 
+@pytest.mark.parametrize(
+    ("ordering", "hello"),
+    [
+        (bus_pb2.ORDERING_PARTITION, {}),
+        (bus_pb2.ORDERING_KEY, {}),
+        (bus_pb2.ORDERING_KEY, {"key_runs": True}),
+    ],
+)
+def test_a_record_in_order_behind_a_call_is_overdue_only_for_its_wait_before_that_call(ordering, hello):
+    world, client = start(b"ada", b"ada", b"ada", ordering=ordering, **hello)
+    assert gauges_after(world, client, 200) == (1, 0, False)
+    client.ack(FIRST)
+    assert gauges_after(world, client, 100) == (1, 0, True)
+
+
+def test_ordered_partitions_that_take_turns_at_one_worker_are_not_stuck():
+    world, client = start(*[b"ada"] * 3, ordering=bus_pb2.ORDERING_PARTITION, partitions=3)
+    for turn in range(8):
+        assert gauges_after(world, client, 200)[1] == 0
+        client.ack(("t", turn % 3, turn // 3))
+    assert gauges_after(world, client, 200)[:2] == (1, 0)
+    assert gauges_after(world, client, 200)[:2] == (0, 1)
+
+
+@pytest.mark.parametrize(("call_seconds", "turns"), [(0, 1), (100, 2)])
+def test_calls_in_other_ordered_partitions_hide_no_hanging_call(call_seconds, turns):
+    world, client = start(b"ada", ordering=bus_pb2.ORDERING_PARTITION, partitions=4, concurrency=2)
+    gauges_after(world, client, call_seconds)
+    client.ack(("t", 1, 0), ("t", 2, 0), ("t", 3, 0))
+    gauges_after(world, client, 300 * turns - call_seconds)
+    world.publish("t", 1, b"bob")
+    world.advance(0.1)
+    client.ack(("t", 1, 1))
+    assert gauges_after(world, client, 100)[1] == 1
+
+
+def test_an_at_most_once_member_that_is_full_runs_until_its_time_is_over():
+    world = World({"t": 1})
+    group = definition(semantics=bus_pb2.SEMANTICS_AT_MOST_ONCE, ack_timeout_ms=200_000)
+    client = Client(world, "m", definition=group, credits=1)
+    gauges_after(world, client, 400)
+    world.publish("t", 0, b"ada", b"bob")
+    world.advance(0.1)
+    assert gauges_after(world, client, 200)[0] == 1
+    assert gauges_after(world, client, 200)[0] == 0
+
+
 def test_reconnections_hide_no_hanging_call():
     world, client = start(b"ada")
     for expected in [(1, 0, False), (0, 1, True), (0, 1, True)]:
@@ -67,6 +114,10 @@ def test_reconnections_hide_no_hanging_call():
     [
         ({"delay_ms": 600_000}, (0, 0, False)),
         ({"delay_ms": 600_000, "error": "not yet", "is_planned": True}, (0, 0, False)),
+        (
+            {"delay_ms": 600_000, "error": "not yet", "traceback": "a.py:3 in f\nRetryLater: not yet"},
+            (0, 0, False),
+        ),
         ({"delay_ms": 600_000, "error": "KeyError"}, (0, 1, True)),
         ({"is_planned": True}, (0, 1, True)),
     ],
@@ -89,3 +140,13 @@ def test_no_row_is_marked_as_postponed_while_brokers_of_release_0_7_may_read_it(
     item = log_pb2.RetryItem(cause=NACK, delay_ms=5, is_postponed=True)
     row, _ = next_row(None, item, Definition(), b"", 0, level)
     assert row.is_postponed == (level == 8)
+
+
+def test_a_scrape_reads_no_row_for_each_record_behind_a_waiting_one(monkeypatch):
+    world, client = start(*[b"ada"] * 200)
+    client.nack(FIRST, delay_ms=600_000)
+    gauges_after(world, client, 100)
+    reads, read = [], acks.read
+    monkeypatch.setattr(acks, "read", lambda *where: reads.append(where) or read(*where))
+    assert gauges_after(world, client, 0) == (0, 0, False)
+    assert len(reads) < 5
