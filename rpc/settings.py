@@ -119,7 +119,7 @@ class Raft(Section, frozen=True):
     election_timeout_max_ms: int = 800
     #: Interval at which the leader sends small records to a follower that has no readers. Batching saves
     #: processor time, but that follower lags by up to 1.5 intervals. If another follower stalls, a publish
-    #: can be delayed by the same time. With 0, the leader sends every record at once.
+    #: can be delayed just as long. With 0, the leader sends every record at once.
     batch_interval_ms: int = 10
 
 
@@ -138,7 +138,7 @@ class Maintenance(Section, frozen=True):
     interval_ms: int = 10_000
     #: Idle time after which the cluster forgets an idempotent producer. The default is one week.
     producer_idle_ms: int = 7 * 24 * 3600 * 1000
-    #: Time for which retention ignores that the clock has jumped ahead by 5 minutes or more.
+    #: Time for which retention ignores a forward clock jump of 5 minutes or more.
     clock_jump_wait_ms: int = 900_000
     #: Speed at which each broker checks its own data for damage. 0 turns the checks off.
     scrub_mib_per_s: int = 4
@@ -154,8 +154,8 @@ class Archive(Section, frozen=True):
     cache_mib: int = 128
     #: Maximum average speed at which the leader uploads. It also reads every upload back.
     upload_mib_per_s: int = 32
-    #: Time for which an object stays after retention or a topic's deletion has removed its last record, so
-    #: that backups and lagging brokers can still read it. An erase does not wait.
+    #: Time for which an object is kept after retention or a topic's deletion removed its last record. Backups
+    #: and lagging brokers may still read it. An erase does not wait.
     delete_after_ms: int = 3_600_000
 
 
@@ -186,8 +186,8 @@ class Delivery(Section, frozen=True):
     batch_cache_mib: int = 32
     #: Time for which the leader collects settled records into one log entry.
     settle_delay_ms: int = 10
-    #: Replaces `delivery.settle_delay_ms` where consumers wait for the log entry: in at-most-once groups, and
-    #: in groups without a definition.
+    #: Used instead of `delivery.settle_delay_ms` in at-most-once groups and groups without a definition,
+    #: because their consumers wait for the log entry.
     commit_delay_ms: int = 5
     #: Time in which a member whose stream broke can reconnect and keep its records.
     rejoin_ms: int = 1_500
@@ -243,8 +243,8 @@ class Telemetry(Section, frozen=True):
     otlp_endpoint: str = ""
     #: Send metrics to the collector. Turn this off for a backend that accepts only traces, such as Jaeger.
     otlp_metrics: bool = True
-    #: Share of the broker's own traces that are sampled, from 0 to 1. In a caller's trace, the caller
-    #: decides.
+    #: Share of the broker's own traces that are sampled, from 0 to 1. Calls that carry a trace follow the
+    #: caller's sampling.
     trace_ratio: float = 0.01
 
 
@@ -284,8 +284,8 @@ class Settings(Section, frozen=True):
     #: All brokers of a new cluster, as `n1=host:clientport/peerport,…` or as a TOML table. Without this
     #: setting, the broker runs alone.
     members: dict[str, Member] = {}
-    #: With an empty data directory, wait to be added to a cluster instead of founding a new one. A broker
-    #: that `members` names ignores this setting, so founders and later brokers can share their settings.
+    #: With an empty data directory, wait to be added to a cluster instead of founding a new one. Brokers
+    #: listed in `members` ignore this setting, so founders and later brokers can share their settings.
     join: bool = False
     #: With an empty data directory, wait to be added to a cluster even if `members` names this broker. The
     #: option `--join` turns this setting on.

@@ -257,7 +257,7 @@ GAUGES = (
     _one(
         "holdfast.erase.untracked_topics",
         "{topic}",
-        "Topics with copies from too many sources to track, which every erase lists in other_topics",
+        "Topics that hold copies from too many sources to track. Every erase lists them in other_topics",
         lambda g: g.untracked_topics,
     ),
     _one(
@@ -321,8 +321,7 @@ GAUGES = (
     _one(
         "holdfast.publish.room",
         "{share}",
-        "Share of its normal limit of publishes in flight that this broker allows. It is below 1 during"
-        " overload",
+        "Current limit of publishes in flight, as a share of the normal limit; below 1 during overload",
         lambda g: g.publish_room,
     ),
     _one(
@@ -386,7 +385,7 @@ GAUGES = (
     Gauge(
         "holdfast.conditions.pauses",
         "{pause}",
-        "Times that filters, named replays and routes used up their budget and paused for other work",
+        "Times that filters, named replays and routes used up their processing budget and paused",
         (),
         lambda g: (((), g.spent_turns),),
         counts=True,
@@ -403,15 +402,15 @@ GAUGES = (
         "holdfast.standby.lag",
         "s",
         "Age of the oldest log entry that a standby has not confirmed. Only the leader reports it, and "
-        "counts from its election at most",
+        "omits entries from before its election",
         ("peer",),
         lambda g: [((peer,), lag.seconds) for peer, lag in g.standbys],
     ),
     Gauge(
         "holdfast.standby.backlog",
         "By",
-        "Size of the log entries that a standby has not confirmed. Only the leader reports it, and counts "
-        "from its election at most",
+        "Size of the log entries that a standby has not confirmed. Only the leader reports it, and omits "
+        "entries from before its election",
         ("peer",),
         lambda g: [((peer,), lag.bytes) for peer, lag in g.standbys],
     ),
@@ -425,7 +424,7 @@ GAUGES = (
     Gauge(
         "holdfast.limit.used",
         "{share}",
-        "Share that the cluster uses of a limit on its totals; on the leader only",
+        "Used share of a cluster-wide limit; on the leader only",
         ("limit",),
         lambda g: [((name,), share) for name, share in g.limits],
     ),
@@ -518,7 +517,7 @@ GAUGES = (
     _of_lags(
         "holdfast.group.stuck",
         "{record}",
-        "Records of a partition that keep failing, are parked without a time, or are held beyond their time",
+        "Records of a partition that keep failing, are parked indefinitely, or are held too long",
         lambda lag: lag.stuck,
     ),
     _of_lags(
@@ -574,7 +573,7 @@ GAUGES = (
     Gauge(
         "holdfast.certificate.remaining",
         "s",
-        "Time until the certificate of this broker expires, or the first of those that its clients use",
+        "Time until this broker's certificate, or the earliest of its clients' certificates, expires",
         ("holder",),
         lambda g: [((holder,), seconds) for holder, seconds in g.certificates],
     ),
@@ -607,7 +606,7 @@ GAUGES = (
     _of_archive(
         "lag",
         "s",
-        "Time for which the oldest local record of a topic has been old enough for the archive",
+        "Time for which a topic's oldest local record has been due for the archive",
         lambda t: t.waiting_ms / 1000,
     ),
     _one(
@@ -625,7 +624,7 @@ GAUGES = (
     _one(
         "holdfast.archive.failing",
         "{state}",
-        "1 while this broker cannot read the archive, or as the leader cannot upload or delete, otherwise 0",
+        "Whether this broker's reads, uploads or deletions in the archive fail (1) or not (0)",
         lambda g: g.archive_fails,
     ),
     Gauge(

@@ -502,8 +502,8 @@ def _unhandled_records(meter: Instruments) -> dict[type, Handler]:
     copies = meter.create_counter(
         "holdfast.redriven.skipped",
         "{record}",
-        "Redriven copies that a group skipped, because they are for another group or it reads their"
-        " originals again, by group",
+        "Redriven copies that were skipped, by group. They were for another group, or the group "
+        "rereads their originals",
     )
 
     return {
