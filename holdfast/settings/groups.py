@@ -123,8 +123,8 @@ _SETTINGS = (
     Setting(
         "max_unacked",
         units.Count(),
-        f"The maximum number of unacknowledged records per partition. More than {MAX_UNACKED} need tenants "
-        f"or a filter, either of which raises the default to {MAX_UNACKED_FAR}.",
+        f"The maximum number of unacknowledged records per partition. Values above {MAX_UNACKED} need "
+        f"tenants or a filter, which raise the default to {MAX_UNACKED_FAR}.",
         default=DEFAULT_UNACKED,
         bounds=(1, MAX_UNACKED_FAR),
     ),

@@ -40,16 +40,16 @@ def apply(
         typer.Option(
             "--names",
             metavar="PATTERN",
-            help="Export, or report as missing from the files, only entries with such names, as in 'shop*'.",
+            help="Export, or report as unlisted, only entries that match this pattern, such as 'shop*'.",
         ),
     ] = None,
-    export: Annotated[bool, typer.Option("--export", help="Print the file of the running cluster.")] = False,
+    export: Annotated[bool, typer.Option("--export", help="Print the cluster's set-up as TOML.")] = False,
     yes: Yes = False,
 ) -> Result:
     """Set up topics, groups and more from files.
 
-    The command deletes no entry. Without --strict, it leaves alone what the files do not name. The exit
-    status is 1 if --check fails on a difference, and 2 after any other failure.
+    The command deletes no entry. Without --strict, it keeps the options and grants that the files omit. The
+    exit status is 1 if --check fails on a difference, and 2 after any other failure.
 
     Example: holdfast apply bus.toml
     """

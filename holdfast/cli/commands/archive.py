@@ -41,7 +41,7 @@ def set_archive(
         typer.Option(
             "--take-over",
             help="Declare that the former cluster, or a copy of this one, is gone. This cluster then deletes "
-            "the objects that it inherited, once it does not need them. Not for rehearsals.",
+            "inherited objects that it no longer needs. Not for rehearsals.",
         ),
     ] = False,
     lost: Annotated[
@@ -55,7 +55,7 @@ def set_archive(
 ) -> Result:
     """Set the archive's location, and check that every broker can use it.
 
-    The exit code is 1 if a broker cannot. The location stays set, and that broker keeps trying.
+    The exit code is 1 if a broker has no access. The location stays set, and that broker keeps trying.
     """
     if take_over:
         risk = "--take-over deletes archived records that a former or copied cluster needs if it still runs"
@@ -88,7 +88,7 @@ def set_archive(
 
 @command(app, "status")
 def status(session: Session) -> Result:
-    """Show what is archived, what waits and what fails.
+    """Show the archive's size, backlog and errors.
 
     The exit code is 1 if something needs a person.
     """

@@ -45,9 +45,9 @@ def repair(
     ] = "",
     yes: Yes = False,
 ) -> None:
-    """Verify the archive, and put missing and damaged objects back from a backup.
+    """Verify the archive, and restore missing and damaged objects from a backup.
 
-    The exit code is 1 if the backup has no intact copy of one. The timeout applies to each object.
+    The exit code is 1 if the backup lacks an intact copy of an object. The timeout applies to each object.
     """
     from holdfast.backup import points
 
@@ -84,8 +84,9 @@ def forget(
 ) -> Result:
     """Give up a topic's archived records that are missing or damaged.
 
-    The command verifies the topic, lists the lost offsets, and asks. Groups and routes count these offsets
-    as missed, and a replay across them fails. This cannot be undone, so try `archive repair` first.
+    The command verifies the topic, lists the lost offsets, and asks for confirmation. Groups and routes count
+    these offsets as missed, and a replay across them fails. This cannot be undone, so try `archive repair`
+    first.
     """
     if not topic.strip():
         raise typer.BadParameter("it is empty.", param_hint="'TOPIC'")

@@ -21,7 +21,7 @@ def asyncapi(
         list[str] | None,
         typer.Argument(
             metavar="MODULE:CLIENT…",
-            help="Clients with handlers, as for `holdfast run`. Without one, the cluster is described.",
+            help="Clients with handlers, as for `holdfast run`. Default: describe the cluster.",
         ),
     ] = None,
     cluster: Annotated[
@@ -32,7 +32,7 @@ def asyncapi(
 ) -> Result:
     """Print an AsyncAPI 3 document in YAML: topics, their message types, and the groups that read them.
 
-    A worker's module is imported, and needs no broker.
+    The command imports each worker's module, which needs no broker.
     """
     from holdfast.cli.actions.asyncapi import Document, write_yaml
 

@@ -86,7 +86,7 @@ def allow_worker(
 ) -> Result:
     """Give a worker the minimum grants that it needs.
 
-    The worker may join the group, but not change it. If the group exists and only the handler sets options
+    The worker may join the group, but not change it. If the handler must change options of an existing group,
     such as retry or dead_letter, also run `holdfast auth allow IDENTITY manage group:GROUP`.
 
     Example: holdfast auth allow-worker billing invoices

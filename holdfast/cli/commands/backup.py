@@ -75,8 +75,8 @@ def take(
         bool,
         typer.Option(
             "--full",
-            help="Also copy all tables, so that a restore does not have to apply the log, and "
-            "replace damaged copies of archive objects.",
+            help="Also copy the complete state, so that a restore need not apply the log. "
+            "Replace damaged copies of archive objects.",
         ),
     ] = False,
     every: Annotated[
@@ -142,7 +142,7 @@ def prune(
         typer.Option(
             "--keep",
             metavar="DURATION",
-            help="Keep this period before the newest backup restorable, such as 30d.",
+            help="How far back from the newest backup a restore stays possible, such as 30d.",
         ),
     ],
     dry_run: Annotated[

@@ -62,7 +62,7 @@ def register(app: typer.Typer) -> None:
 
 @command(timeout=30.0)
 def found(session: Session) -> Result:
-    """Found a new cluster whose brokers run with auto_found=false.
+    """Form a new cluster from brokers that run with auto_found=false.
 
     All brokers must be running and have no data.
     """
@@ -198,7 +198,7 @@ def switch(
     session: Session,
     site: Annotated[str, typer.Argument(metavar="SITE", help="The standby site that takes over.")],
     yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="Do not ask if the site has fewer brokers.")
+        bool, typer.Option("--yes", "-y", help="Switch without asking, even to a smaller site.")
     ] = False,
 ) -> Result:
     """Make a standby site the active one, without losing a record.

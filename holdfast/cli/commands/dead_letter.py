@@ -23,9 +23,7 @@ app = typer.Typer(help="List, redrive and discard dead letters.", no_args_is_hel
 
 Topic = Annotated[
     str,
-    typer.Argument(
-        metavar="TOPIC", help="The dead-letter topic, or the place of one dead letter, such as 'dead[0]@3'."
-    ),
+    typer.Argument(metavar="TOPIC", help="The dead-letter topic, or one dead letter, such as 'dead[0]@3'."),
 ]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would happen, and change nothing.")]
 
@@ -148,7 +146,7 @@ def redrive(
         typer.Option(
             "--force",
             help="Also redrive records that were redriven too often before, and records for a compacted "
-            "topic. Pass the target's limits of size and backlog.",
+            "topic. Ignore the target's size and backlog limits.",
         ),
     ] = False,
     dry_run: DryRun = False,

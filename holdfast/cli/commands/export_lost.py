@@ -35,7 +35,7 @@ def export_lost(
 ) -> None:
     """Export the records that a promotion, or a start from old snapshots, has lost.
 
-    Run it on a broker that is fenced, or that is foreign because the others went back to snapshots.
+    Run the command on a fenced broker, or on one that kept its data when the others reverted to snapshots.
     The command writes TOPIC.ndjson for `holdfast import`, and delayed/TOPIC.ndjson for records that were not
     due yet. It does not change the broker's data. Use the old broker with the longest log.
     """

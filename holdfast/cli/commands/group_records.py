@@ -44,7 +44,7 @@ def seek(
         typer.Option("--partition", min=0, metavar="N", help="Use only this partition. May be repeated."),
     ] = None,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show how many records would come again or be skipped.")
+        bool, typer.Option("--dry-run", help="Only show how many records would be redelivered or skipped.")
     ] = False,
     yes: Yes = False,
 ) -> Result:

@@ -43,7 +43,8 @@ def push(
         ),
     ] = "earliest",
     concurrency: Annotated[
-        int, typer.Option("--concurrency", min=1, metavar="N", help="The most requests at a time.")
+        int,
+        typer.Option("--concurrency", min=1, metavar="N", help="The maximum number of concurrent requests."),
     ] = 16,
     timeout: Annotated[
         float,

@@ -29,7 +29,7 @@ def recover(
     promote: Annotated[
         bool,
         typer.Option(
-            "--promote", help="Make this standby the cluster, and fence the lost site. Not for rehearsals."
+            "--promote", help="Make this standby active, and fence the lost site. Not for rehearsals."
         ),
     ] = False,
     force: Annotated[
@@ -41,12 +41,12 @@ def recover(
     skip_entry: Annotated[
         int | None,
         typer.Option(
-            "--skip-entry", metavar="N", help="Give up the operation that stops the brokers at log entry N."
+            "--skip-entry", metavar="N", help="Skip the operation at log entry N that stops the brokers."
         ),
     ] = None,
     yes: Yes = False,
 ) -> Result:
-    """Turn a stopped broker into a new cluster after a lost majority, or on a snapshot of its disk.
+    """Turn a stopped broker, or a snapshot of its disk, into a new cluster after a disaster.
 
     The command first shows what may be lost. If several brokers survived, use the one with the longest log.
     Start the other brokers with `holdfast serve --join` on empty data directories, then add them with

@@ -28,7 +28,9 @@ def start(
     new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the new topic.")],
     partitions: Annotated[
         int | None,
-        typer.Option("--partitions", "-p", min=1, metavar="N", help="The default is the old topic's number."),
+        typer.Option(
+            "--partitions", "-p", min=1, metavar="N", help="The number of partitions. Default: unchanged."
+        ),
     ] = None,
     new_key: NewKey = None,
     dead_letter: Annotated[
@@ -49,7 +51,7 @@ def start(
 
 @command(app, "move", timeout=60.0)
 def move(session: Session, old: Old, group: Group) -> None:
-    """Make a group read the new topic, without the records that it has settled.
+    """Move a group to the new topic, skipping the records that it has settled.
 
     The command waits until the group's workers have stopped, and until the route has caught up.
     """
@@ -80,7 +82,7 @@ def status(
         typer.Option(
             "--before",
             metavar="STEP",
-            help="Exit with 1 if anything is missing before this step: publishers or deletion.",
+            help="Exit with 1 unless this step is safe: 'publishers' or 'deletion'.",
         ),
     ] = None,
     quiet: Annotated[
@@ -93,10 +95,11 @@ def status(
         ),
     ] = 60.0,
 ) -> Result:
-    """Show what is missing before publishers may move, and before the old topic may be deleted.
+    """Show what remains to do before you move publishers and delete the old topic.
 
     The command first waits until the route has copied all records that were published so far. It also
-    lists the named delayed records, quotas and grants that stay behind; these do not change the exit status.
+    lists the named delayed records, quotas and grants that the move does not carry over; these do not change
+    the exit status.
     """
     from holdfast.operations.repartition.status import status
 

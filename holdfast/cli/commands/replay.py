@@ -76,7 +76,7 @@ def replay(
 ) -> None:
     """Print stored records without a consumer group.
 
-    Each line has the record's place, event time, key and value. The records of one partition are in order.
+    Each line has the record's position, event time, key and value. The records of one partition are in order.
     With several topics or a pattern, all records are in the order of the cluster's log.
     """
     from holdfast.cli.actions.newest import print_newest

@@ -155,7 +155,7 @@ def seek(
     ] = None,
     yes: Yes = False,
 ) -> None:
-    """Move a route, for example back after you have corrected its condition.
+    """Move a route's position, for example to rewind it after correcting its condition.
 
     The route copies all matches from there on, including those that it has copied before.
     """

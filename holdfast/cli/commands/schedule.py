@@ -50,8 +50,8 @@ def set_schedule(
         typer.Option(
             "--missed",
             case_sensitive=False,
-            help="Which ticks to publish after an outage: the newest (once), every tick (all), or none "
-            "that is a minute late (skip).",
+            help="Which ticks to publish after an outage: the newest (once), every tick (all), or only "
+            "a tick less than a minute late (skip).",
         ),
     ] = "once",
     key: Annotated[

@@ -82,7 +82,7 @@ def check(
         str | None,
         typer.Argument(
             metavar="SCHEMA",
-            help=f"{_SCHEMA_HELP} A function decodes the values. Default: the topic's schema.",
+            help=f"{_SCHEMA_HELP} You may also name a decoding function. Default: the topic's schema.",
         ),
     ] = None,
     start: Annotated[
