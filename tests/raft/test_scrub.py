@@ -84,7 +84,7 @@ def test_a_pass_reads_everything_at_its_rate(store: Store) -> None:
 
 
 @pytest.mark.parametrize("step_bytes", [1, 7 * KIB, MIB])
-def test_what_is_damaged_is_told(store: Store, step_bytes: int) -> None:
+def test_damaged_rows_are_reported(store: Store, step_bytes: int) -> None:
     damaged = [
         (Table.META, b"raft.commit"),
         (Table.JOURNAL, journal.row_key(2)),
@@ -103,7 +103,7 @@ def test_what_is_damaged_is_told(store: Store, step_bytes: int) -> None:
     assert scrub.counters.damaged == len(damaged)
 
 
-def test_missing_entries_are_told(store: Store) -> None:
+def test_missing_entries_are_reported(store: Store) -> None:
     w = store.writer()
     for index in (40, 101, 180):
         w.delete(Table.JOURNAL, journal.row_key(index))
@@ -131,7 +131,7 @@ def test_a_table_that_cannot_be_read_does_not_end_the_pass(
     assert not told[0].is_repairable
 
 
-def test_what_the_scrub_finds_is_repaired() -> None:
+def test_damage_that_the_scrub_finds_is_repaired() -> None:
     sim = SimCluster(3, seed=1)
     sim.elect()
     for i in range(30):

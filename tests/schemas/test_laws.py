@@ -107,7 +107,7 @@ def assert_holds(cell, sent):
         )
 
 
-async def test_all_readers_get_what_was_published_or_the_user_is_told(rng, bus, caplog):
+async def test_all_readers_get_the_published_value_or_a_warning_is_logged(rng, bus, caplog):
     from holdfast.integrations.arrow.values import converter_for
 
     (client, test), events, handled = bus, draw_events(rng), []

@@ -103,7 +103,7 @@ def test_the_digest_depends_on_every_fact(store: Store) -> None:
     assert len(seen) == 5
 
 
-def test_a_time_search_sees_past_what_was_trimmed(store: Store) -> None:
+def test_a_time_search_ignores_trimmed_records(store: Store) -> None:
     """A trimmed record from the far future must not hide the rest from searches."""
     w = store.writer()
     state = put(w, partitions.create(w, 1, 0), b"future", at=1 << 50)
@@ -148,7 +148,7 @@ def test_read_batch_checks_on_demand(store: Store) -> None:
         }
 
 
-def test_read_batch_compares_with_what_was_applied(store: Store) -> None:
+def test_read_batch_verifies_the_hash_of_the_applied_batch(store: Store) -> None:
     w = store.writer()
     data = batch()
     put(w, partitions.create(w, 1, 0), data, count=2, batch_hash=xxhash.xxh3_128_intdigest(data))
@@ -189,7 +189,7 @@ def test_a_hole_in_the_index_is_data_loss(store: Store) -> None:
         partitions.offset_at_time(w, 1, 0, 1, "record")
 
 
-def test_rows_are_values() -> None:
+def test_index_rows_are_immutable_and_compare_by_value() -> None:
     row = IndexRow(1, 2, 3, 4, 5, 6, 7, 8, 9)
     assert row == IndexRow(1, 2, 3, 4, 5, 6, 7, 8, 9)
     assert row.next_offset == 3

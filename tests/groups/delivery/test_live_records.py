@@ -72,7 +72,7 @@ def test_a_member_is_sent_no_more_bytes_than_it_asked_for(ordering: int) -> None
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_what_is_acked_is_durable_before_it_is_said_so(ordering: int) -> None:
+def test_an_ack_is_confirmed_only_after_it_is_durable(ordering: int) -> None:
     world, a = one(ordering)
     world.publish("t", 0, b"k1", b"k2", b"k3")
     world.run()
@@ -131,7 +131,7 @@ def test_a_second_ack_is_confirmed_when_the_first_is_durable(
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_floors_are_told_to_those_who_settled(ordering: int) -> None:
+def test_committed_offsets_are_sent_only_to_members_that_settled(ordering: int) -> None:
     """A thousand members that are told of a thousand partitions are a million places."""
     world, a = one(ordering, start={"credits": 2})
     world.publish("t", 0, b"1", b"2")
@@ -162,7 +162,7 @@ def test_floors_are_told_to_those_who_settled(ordering: int) -> None:
 
 
 @pytest.mark.parametrize("why", ["leaving", "aside"])
-def test_what_becomes_free_wakes_others_when_who_frees_it_takes_nothing(why: str) -> None:
+def test_a_freed_key_wakes_other_members_if_the_acking_member_cannot_take_it(why: str) -> None:
     world, a = dying(attempts=2, ack_timeout_ms=600_000)
     world.publish("t", 0, b"k")
     world.run()
@@ -196,7 +196,7 @@ def test_what_becomes_free_wakes_others_when_who_frees_it_takes_nothing(why: str
     assert C in b.seen
 
 
-def test_what_becomes_free_wakes_others_when_it_is_more_than_one_member_takes() -> None:
+def test_freed_keys_wake_other_members_if_the_acking_member_lacks_credits() -> None:
     world, a = one(KEY, start={"credits": 3})
     world.publish("t", 0, b"k1", b"k2")
     world.run()
@@ -221,7 +221,7 @@ def test_what_becomes_free_wakes_others_when_it_is_more_than_one_member_takes() 
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_floors_that_only_rows_show_are_told(ordering: int) -> None:
+def test_committed_offsets_are_sent_although_the_proposals_answer_was_lost(ordering: int) -> None:
     world, a = one(ordering)
     world.publish("t", 0, b"k1", b"k2")
     world.run()
@@ -247,7 +247,7 @@ def test_acks_of_many_messages_share_an_operation() -> None:
     assert (flow.floor, list(flow.runs)) == (100, [])  # in order: the floor says it all
 
 
-def test_what_became_durable_rides_along() -> None:
+def test_ack_confirmations_are_piggybacked_on_the_next_delivery() -> None:
     world, a = one(NONE)
     world.publish("t", 0, b"", b"")
     world.run()
@@ -265,7 +265,7 @@ def test_what_became_durable_rides_along() -> None:
     assert world.leader.next_message(a.session) is None
 
 
-def test_a_cumulative_ack() -> None:
+def test_a_cumulative_ack_needs_partition_ordering() -> None:
     world, a = one(PARTITION)
     world.publish("t", 0, b"", b"", b"")
     world.run()
@@ -277,7 +277,7 @@ def test_a_cumulative_ack() -> None:
         a.settle(acks=[bus_pb2.OffsetRuns(slot=a.slot("t", 0), base=2, cumulative=True)])
 
 
-def test_a_failed_record_waits_as_its_policy_says_and_no_longer() -> None:
+def test_a_failed_record_is_redelivered_exactly_after_its_retry_delay() -> None:
     world, a = one(KEY, retry=retry(initial_ms=2_000))
     world.publish("t", 0, b"k", b"k", b"other")
     world.run()
@@ -309,7 +309,7 @@ def test_a_nack_with_a_delay_of_its_own() -> None:
     assert a.seen == [A, A]
 
 
-def test_a_nack_of_a_kind_that_came_later_is_a_retry() -> None:
+def test_an_unknown_kind_of_nack_is_a_retry() -> None:
     """A newer client's stream goes on, and so does the record."""
     world, a = one(KEY, retry=retry(initial_ms=2_000))
     world.publish("t", 0, b"k")
@@ -322,7 +322,7 @@ def test_a_nack_of_a_kind_that_came_later_is_a_retry() -> None:
     assert a.seen == [A, A]
 
 
-def test_a_long_error_goes_no_further_than_it_is_kept() -> None:
+def test_a_long_error_is_truncated_before_it_is_proposed() -> None:
     """With all of it, operations would be larger than any may be, and the group would stand still."""
     world, a = one(NONE)
     world.publish("t", 0, *[b""] * 50)
@@ -335,7 +335,7 @@ def test_a_long_error_goes_no_further_than_it_is_kept() -> None:
     assert sum(op.ByteSize() for op in world.proposed[before:]) < 50 * 300
 
 
-def test_a_release_costs_nothing() -> None:
+def test_a_release_counts_no_attempt_and_proposes_nothing() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"k")
     world.run()
@@ -348,7 +348,7 @@ def test_a_release_costs_nothing() -> None:
     assert a.settled() == {number: []}
 
 
-def test_a_record_released_for_ever_is_charged() -> None:
+def test_endless_releases_of_a_record_count_as_an_attempt() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"k")
     for _ in range(100):
@@ -358,7 +358,7 @@ def test_a_record_released_for_ever_is_charged() -> None:
     assert world.retries()[0].attempts == 1
 
 
-def test_a_park_that_ends() -> None:
+def test_a_timed_park_ends_with_a_redelivery() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"k", b"k")
     world.run()
@@ -375,7 +375,7 @@ def test_a_park_that_ends() -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_park_whose_end_is_refused_ends_later(ordering: int) -> None:
+def test_a_refused_end_of_a_park_is_retried(ordering: int) -> None:
     """Groups read as many partitions as they may, and another record of the operation wants one more."""
     world, a = one(ordering)
     world.publish("t", 0, b"1")
@@ -390,7 +390,7 @@ def test_a_park_whose_end_is_refused_ends_later(ordering: int) -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_record_that_is_not_parked_any_more_is_handed_out(ordering: int) -> None:
+def test_a_record_is_delivered_when_a_partial_group_deletion_removes_its_park(ordering: int) -> None:
     """A part of the group was deleted, and the member that joins meanwhile has read its rows before."""
     world, a = one(ordering, world=World({"t": 1}, limits=StateLimits(step_rows=1)))
     world.publish("t", 0, b"1")
@@ -411,7 +411,7 @@ def test_a_record_that_is_not_parked_any_more_is_handed_out(ordering: int) -> No
     assert b.seen == ([A, B] if ordering == PARTITION else [A])
 
 
-def test_a_park_for_good_ends_when_somebody_says_so() -> None:
+def test_an_indefinite_park_ends_on_a_restore() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"k", b"k")
     world.run()
@@ -566,7 +566,7 @@ def test_a_definition_that_lowers_the_attempts() -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_attempts_that_are_lowered_while_a_member_has_the_record(ordering: int) -> None:
+def test_a_released_record_beyond_lowered_attempts_becomes_a_dead_letter(ordering: int) -> None:
     """Given back, it has more attempts than it may: it dies, and does not stand in the way of others."""
     world, a = dying(ordering, attempts=5)
     world.publish("t", 0, b"k", b"k")
@@ -602,7 +602,7 @@ def test_a_park_holds_though_the_attempts_were_lowered() -> None:
 
 
 @pytest.mark.parametrize("kind", [bus_pb2.NACK_KIND_RETRY, bus_pb2.NACK_KIND_REJECT])
-def test_a_record_that_a_transaction_settles_while_it_is_to_die(kind: int) -> None:
+def test_a_record_that_a_transaction_settles_first_becomes_no_dead_letter(kind: int) -> None:
     world, a = dying(attempts=1)
     world.publish("t", 0, b"k", b"l")
     world.run()
@@ -669,7 +669,7 @@ def test_records_that_were_lost_twice_go_first() -> None:
     assert set(b.attempts.values()) == {0}
 
 
-def test_nobody_is_charged_for_a_member_that_comes_back() -> None:
+def test_a_reconnecting_member_keeps_its_claims_and_loses_no_attempt() -> None:
     world, a = one(KEY, start={"concurrency": 2})
     world.publish("t", 0, b"1", b"2", b"3", b"4")
     world.run()
@@ -687,7 +687,7 @@ def test_nobody_is_charged_for_a_member_that_comes_back() -> None:
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_a_member_does_not_go_on_with_what_cannot_be_settled_yet(ordering: int) -> None:
+def test_a_claim_too_far_ahead_of_the_floor_is_not_kept(ordering: int) -> None:
     """It was handed that before somebody sought the group back; the leader who knew is gone."""
     world, a = one(ordering, world=World({"t": 1}, StateLimits(max_settled_ahead=6)), max_unacked=5)
     world.publish("t", 0, *(b"%d" % n for n in range(20)))
@@ -704,7 +704,7 @@ def test_a_member_does_not_go_on_with_what_cannot_be_settled_yet(ordering: int) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_what_a_member_claims_to_work_on_costs_a_new_leader_no_more_than_it_may(ordering: int) -> None:
+def test_a_new_leader_bounds_the_records_that_a_member_may_claim(ordering: int) -> None:
     """Nobody knows whether it was ever given that; what is left out comes again."""
     world, a = one(ordering, world=World({"t": 2}), start={"credits": 0})
     claims = [("t", partition, offset) for partition in (0, 1) for offset in range(12_000)]
@@ -723,7 +723,7 @@ def test_what_a_member_claims_to_work_on_costs_a_new_leader_no_more_than_it_may(
 
 
 @pytest.mark.parametrize("first", ["a", "b"])
-def test_nothing_a_member_works_on_is_given_away_while_its_batch_is_repaired(
+def test_claimed_records_are_not_redelivered_while_their_batch_is_repaired(
     first: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, a = one(KEY)
@@ -790,7 +790,7 @@ def test_a_new_leader_stops_waiting_when_the_last_awaited_seat_is_deleted() -> N
     assert a.welcome is not None
 
 
-def test_a_static_member_that_comes_back_with_empty_hands_may_have_died() -> None:
+def test_a_static_member_that_returns_without_claims_counts_as_a_loss() -> None:
     world, a = one(KEY, start={"concurrency": 1, "static_grace_ms": 60_000})
     world.publish("t", 0, b"1")
     world.run()
@@ -801,7 +801,7 @@ def test_a_static_member_that_comes_back_with_empty_hands_may_have_died() -> Non
 
 
 @pytest.mark.slow
-def test_who_says_too_much_at_once_is_refused() -> None:
+def test_a_settle_message_with_too_many_items_is_refused() -> None:
     """Every item may have to be refused by itself, and everybody else waits meanwhile."""
     world, a = one(KEY)
     world.publish("t", 0, b"1", b"2")
@@ -825,7 +825,7 @@ def test_who_says_too_much_at_once_is_refused() -> None:
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
-def test_what_is_refused_of_one_run_is_a_short_answer(ordering: int) -> None:
+def test_refusals_within_one_run_are_merged_into_a_short_answer(ordering: int) -> None:
     """One record in two is settled: each of the others would be a refusal of its own."""
     world, a = one(ordering)
     world.publish("t", 0, *[b""] * 400)
@@ -847,7 +847,7 @@ def test_what_is_refused_of_one_run_is_a_short_answer(ordering: int) -> None:
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE, PARTITION])
-def test_neighbours_are_refused_as_one(ordering: int) -> None:
+def test_adjacent_refused_offsets_form_one_refusal(ordering: int) -> None:
     world, a = one(ordering)
     world.publish("t", 0, *[b""] * 400)
     world.run()
@@ -867,7 +867,7 @@ def test_a_member_that_sends_garbage_is_not_charged() -> None:
     assert world.retries() == {}
 
 
-def test_an_orderly_leave_gives_back_at_once() -> None:
+def test_an_orderly_leave_releases_records_at_once() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"1")
     world.run()
@@ -882,7 +882,7 @@ def test_an_orderly_leave_gives_back_at_once() -> None:
 # -- leases -----------------------------------------------------------------
 
 
-def test_a_member_that_says_anything_keeps_its_records() -> None:
+def test_heartbeats_keep_a_members_leases() -> None:
     world, a = one(KEY, ack_timeout_ms=10_000)
     world.publish("t", 0, b"1")
     world.run()
@@ -930,7 +930,7 @@ def test_a_silent_member_loses_its_records_and_nothing_else(ordering: int) -> No
         assert a.seen[-1] in lost
 
 
-def test_another_timeout_holds_at_once_and_members_hear_how_often_to_speak() -> None:
+def test_a_new_ack_timeout_applies_at_once_and_changes_the_heartbeat_interval() -> None:
     world, a = one(KEY, ack_timeout_ms=600_000)
     world.publish("t", 0, b"1")
     world.advance(100)
@@ -945,7 +945,7 @@ def test_another_timeout_holds_at_once_and_members_hear_how_often_to_speak() -> 
     assert world.retries("t", 0)[0].attempts == 1
 
 
-def test_what_is_extended_stays() -> None:
+def test_an_extended_lease_outlasts_the_ack_timeout() -> None:
     world, a = one(KEY, ack_timeout_ms=10_000)
     world.publish("t", 0, b"1", b"2")
     world.run()
@@ -958,7 +958,7 @@ def test_what_is_extended_stays() -> None:
     assert world.settled() == {1}
 
 
-def test_the_longest_a_record_may_stay() -> None:
+def test_max_lease_expires_a_record_despite_heartbeats() -> None:
     """Heartbeats or not."""
     world, a = one(KEY, ack_timeout_ms=10_000, max_lease_ms=60_000)
     world.publish("t", 0, b"1")
@@ -974,7 +974,7 @@ def test_the_longest_a_record_may_stay() -> None:
     assert world.retries()[0].attempts == 1
 
 
-def test_what_was_never_delivered_is_refused() -> None:
+def test_settling_an_undelivered_record_is_refused() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"1")
     world.run()
@@ -1003,7 +1003,7 @@ def test_what_was_never_delivered_is_refused() -> None:
         bus_pb2.Settle(extensions=[bus_pb2.Extension(by_ms=1 << 50)]),
     ],
 )
-def test_garbage(message: bus_pb2.Settle) -> None:
+def test_a_malformed_settle_message_is_refused(message: bus_pb2.Settle) -> None:
     world, a = one(KEY)
     assert a.session is not None
     with pytest.raises(InvalidArgumentError) as caught:
@@ -1037,7 +1037,7 @@ def test_at_most_once_settles_before_it_sends() -> None:
     assert a.seen == [A, B]
 
 
-def test_at_most_once_loses_what_its_member_does_not_wait_for() -> None:
+def test_at_most_once_loses_a_record_whose_member_disconnects_before_delivery() -> None:
     world, a = one(NONE, semantics=bus_pb2.SEMANTICS_AT_MOST_ONCE)
     world.publish("t", 0, b"")
     a.pump()
@@ -1084,7 +1084,7 @@ def test_exactly_once_takes_no_acks() -> None:
 
 @pytest.mark.parametrize("fate", ["lost", "dropped", OverloadedError("x"), StorageFullError("x")])
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_failure_is_charged_once_whatever_becomes_of_its_operation(
+def test_a_failure_is_charged_once_even_if_its_proposal_is_lost(
     fate: str | HoldfastError, ordering: int
 ) -> None:
     world, a = one(ordering, retry=retry(initial_ms=60_000))
@@ -1138,7 +1138,7 @@ def test_rows_are_read_when_they_are_visible_and_not_before() -> None:
     assert len(a.settled()) == 1
 
 
-def test_an_unknown_outcome_of_a_dead_letter_makes_one() -> None:
+def test_an_unknown_outcome_produces_exactly_one_dead_letter() -> None:
     for fate in ("lost", "dropped"):
         world, a = dying(attempts=1)
         world.publish("t", 0, b"k")
@@ -1172,7 +1172,7 @@ def test_a_change_of_leader_keeps_attempts_and_due_times() -> None:
     assert a.attempts[A] == 1
 
 
-def test_a_change_of_leader_leaves_with_members_what_they_work_on() -> None:
+def test_members_keep_their_running_records_across_a_leader_change() -> None:
     """By key: the others wait until all who may hold something are back."""
     world = World({"t": 1})
     a = Client(world, "a", definition=definition(ordering=KEY), credits=1)
@@ -1198,7 +1198,7 @@ def test_a_change_of_leader_leaves_with_members_what_they_work_on() -> None:
     assert world.retries() == {}
 
 
-def test_after_a_change_of_leader_nobody_waits_for_ever() -> None:
+def test_a_new_leader_waits_a_bounded_time_for_missing_members() -> None:
     world = World({"t": 1})
     Client(world, "a", definition=definition(ordering=KEY))
     b = Client(world, "b", credits=0)
@@ -1215,7 +1215,7 @@ def test_after_a_change_of_leader_nobody_waits_for_ever() -> None:
     assert world.retries() == {}
 
 
-def test_nobody_looks_at_idle_partitions() -> None:
+def test_idle_partitions_are_not_scanned() -> None:
     """A thousand members of a thousand partitions are all asked when one record is appended."""
     world, a = one(KEY, world=World({"t": 50}))
     group = world.group
@@ -1237,7 +1237,7 @@ def test_nobody_looks_at_idle_partitions() -> None:
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_a_seek_takes_back_what_was_handed_out(ordering: int) -> None:
+def test_a_seek_invalidates_existing_leases(ordering: int) -> None:
     world, a = one(ordering)
     world.publish("t", 0, b"1", b"2", b"3")
     world.run()
@@ -1265,7 +1265,7 @@ def test_a_seek_takes_back_what_was_handed_out(ordering: int) -> None:
 
 @pytest.mark.parametrize("late", [False, True])
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_an_ack_on_its_way_while_somebody_seeks(ordering: int, late: bool) -> None:
+def test_an_ack_in_flight_during_a_seek_is_fenced(ordering: int, late: bool) -> None:
     """It settles nothing at the new position, whether or not the leader has heard of the seek."""
     world, a = one(ordering)
     world.publish("t", 0, b"1", b"2", b"3")
@@ -1285,7 +1285,7 @@ def test_an_ack_on_its_way_while_somebody_seeks(ordering: int, late: bool) -> No
     assert a.seen == [A, B, C, A, B, C]
 
 
-def test_an_ack_on_its_way_while_its_topic_is_deleted() -> None:
+def test_an_ack_in_flight_during_a_topics_deletion_is_refused() -> None:
     world, a = one()
     world.publish("t", 0, b"1")
     world.run()
@@ -1297,7 +1297,7 @@ def test_an_ack_on_its_way_while_its_topic_is_deleted() -> None:
     assert refused_slots(a) == [slot]
 
 
-def test_records_that_retention_removed() -> None:
+def test_trimmed_records_are_skipped() -> None:
     world, a = one(NONE, start={"credits": 0})
     world.publish("t", 0, b"1", b"2")
     world.publish("t", 0, b"3")
@@ -1309,7 +1309,7 @@ def test_records_that_retention_removed() -> None:
     assert world.floor() == 2
 
 
-def test_the_bound_of_what_is_not_settled_is_told() -> None:
+def test_reaching_max_unacked_is_reported_as_a_pause() -> None:
     world, a = one(NONE, max_unacked=2)
     world.publish("t", 0, b"1")
     world.publish("t", 0, b"2")
@@ -1324,7 +1324,7 @@ def test_the_bound_of_what_is_not_settled_is_told() -> None:
     assert a.seen == [A, B, C]
 
 
-def test_a_member_that_comes_to_what_stands_still_is_told() -> None:
+def test_a_member_that_joins_a_paused_partition_is_notified() -> None:
     """It was not there when delivery stopped, and is given nothing."""
     for ordering in (NONE, KEY):
         world, a = one(ordering, max_unacked=2)
@@ -1341,7 +1341,7 @@ def test_a_member_that_comes_to_what_stands_still_is_told() -> None:
         assert [each.paused for each in b.got("paused")] == [True, False]
 
 
-def test_the_next_owner_of_a_parked_partition_is_told() -> None:
+def test_the_next_owner_of_a_parked_partition_is_notified() -> None:
     world, a = one(PARTITION)
     world.publish("t", 0, b"1", b"2")
     world.run()
@@ -1356,7 +1356,7 @@ def test_the_next_owner_of_a_parked_partition_is_told() -> None:
     assert [each.reason for each in b.got("paused")] == [bus_pb2.PAUSE_REASON_PARKED]
 
 
-def test_failures_beyond_the_bound_of_all_groups() -> None:
+def test_a_nack_beyond_the_clusters_retry_limit_is_refused() -> None:
     world, a = one(NONE, world=World({"t": 1}, limits=StateLimits(max_retries=1)))
     world.publish("t", 0, b"1", b"2")
     world.run()
@@ -1367,7 +1367,7 @@ def test_failures_beyond_the_bound_of_all_groups() -> None:
     assert set(world.retries()) == {0}
 
 
-def test_rows_decide_nothing_before_the_fence() -> None:
+def test_a_leader_waits_for_its_fence_before_it_trusts_the_rows() -> None:
     """The operation is in the log, behind what somebody else changes; its record is not charged again."""
     world, a = one(KEY, retry=retry(initial_ms=60_000))
     world.publish("t", 0, b"1")
@@ -1381,7 +1381,7 @@ def test_rows_decide_nothing_before_the_fence() -> None:
     assert a.settled() == {number: []}
 
 
-def test_in_order_nothing_is_kept_behind_a_record_that_is_not_due_by_the_new_leaders_clock() -> None:
+def test_claims_behind_a_record_that_is_not_due_at_the_new_leader_are_dropped() -> None:
     """The old leader's was ahead: the record had come again, and what follows behind it."""
     world, a = one(PARTITION)
     world.publish("t", 0, b"", b"", b"")
@@ -1401,7 +1401,7 @@ def test_in_order_nothing_is_kept_behind_a_record_that_is_not_due_by_the_new_lea
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
-def test_who_gives_records_back_has_only_their_partition_looked_at(ordering: int) -> None:
+def test_a_release_marks_only_its_own_partition_for_scanning(ordering: int) -> None:
     world, a = one(ordering, world=World({"t": 50}))
     world.publish("t", 0, b"k", b"l", b"m")
     world.run()
@@ -1412,7 +1412,7 @@ def test_who_gives_records_back_has_only_their_partition_looked_at(ordering: int
     assert B in a.handed
 
 
-def test_what_lies_behind_a_record_that_is_nacked_too_late_comes_again() -> None:
+def test_a_late_nack_redelivers_the_later_records_of_its_partition() -> None:
     world, a = one(PARTITION)
     world.publish("t", 0, b"k", b"l", b"m")
     world.run()
@@ -1445,7 +1445,7 @@ def tick_after(world: World, seconds: float) -> float:
 
 
 @pytest.mark.slow
-def test_a_member_that_dies_with_many_records_and_handlers_holds_up_nobody() -> None:
+def test_the_death_of_a_member_with_many_records_is_handled_quickly() -> None:
     world, a = many(10_000, concurrency=10_000)
     a.disconnect()
     assert tick_after(world, 2) < 2
@@ -1460,7 +1460,7 @@ def test_a_member_that_dies_with_many_records_and_handlers_holds_up_nobody() -> 
 
 
 @pytest.mark.slow
-def test_a_silent_member_that_has_extended_many_records_holds_up_nobody() -> None:
+def test_the_silence_of_a_member_with_many_extended_records_is_handled_quickly() -> None:
     world, a = many(10_000)
     of = bus_pb2.OffsetRuns(slot=a.slot("t", 0), base=0, runs=[0, 10_000])
     a.settle(extensions=[bus_pb2.Extension(of=of, by_ms=60_000)])
@@ -1469,7 +1469,7 @@ def test_a_silent_member_that_has_extended_many_records_holds_up_nobody() -> Non
     assert world.group.workload.in_flight == 10_000
 
 
-def test_many_parks_that_are_over_at_once_hold_up_nobody() -> None:
+def test_many_parks_that_end_together_take_few_comparisons() -> None:
     retrying, most, comparisons = Retrying(), 2_048, 0
 
     class Offset(int):
@@ -1485,7 +1485,7 @@ def test_many_parks_that_are_over_at_once_hold_up_nobody() -> None:
     assert most <= comparisons < 30 * most, "a heap needs about log2(most) comparisons for each record"
 
 
-def test_the_times_of_a_busy_group_take_no_more_memory() -> None:
+def test_the_timer_wheel_of_a_busy_group_stays_bounded() -> None:
     world, a = one(KEY, ack_timeout_ms=3_600_000)
     for _ in range(200):
         world.publish("t", 0, b"k")
@@ -1496,7 +1496,7 @@ def test_the_times_of_a_busy_group_take_no_more_memory() -> None:
     assert len(world.leader._wheel) < 100
 
 
-def test_rows_that_are_read_again_and_again_take_no_more_memory() -> None:
+def test_repeated_reloads_do_not_grow_the_due_times() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"1", b"2", b"3")
     world.run()
@@ -1515,7 +1515,7 @@ def ack_without_waiting(member: Client, place: Place) -> None:
 
 
 @pytest.mark.parametrize("then", ["nothing", "asks", "acks", "nacks"])
-def test_acks_that_nobody_waits_for_share_fewer_entries(then: str) -> None:
+def test_acks_that_may_wait_share_log_entries(then: str) -> None:
     world, a = one()
     delay = world.settings.settle_delay
     world.publish("t", 0, b"k", b"l", b"m")
@@ -1548,7 +1548,7 @@ def test_only_acks_by_key_wait_for_the_next_delivery(ordering: int) -> None:
     assert not sends_first(a.session, bus_pb2.Settle(credits=1)), "it waits for the keys that its acks free"
 
 
-def test_acks_do_not_wait_where_producers_wait_for_them() -> None:
+def test_acks_are_not_delayed_in_a_topic_with_a_backlog_limit() -> None:
     world = World({})
     world.create("t", backlog=[topics_pb2.BacklogLimit(group="g", max_records=10)])
     _, a = one(world=world)
