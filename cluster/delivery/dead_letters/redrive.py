@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Letter
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import Slice
+from holdfast.cluster.log_cursor import read_decoded
 from holdfast.common.offset_runs import runs_of
 from holdfast.headers import DEAD, REDRIVE_GROUP
 from holdfast.records import decode_batch
@@ -145,7 +146,7 @@ def is_copy_of_origin(reader: Reader, letter: Letter) -> bool:
     row = partitions.index_at(reader, topic.id, death.partition, death.offset)
     if row is None or row.is_removed(death.offset):
         return False
-    batch = decode_batch(partitions.read_batch(reader, row))
+    batch = read_decoded(reader, row)
     original = dead_letters.column(batch, death.offset - row.base_offset)
     return original.without(DEAD, REDRIVE_GROUP) == letter.record.without(REDRIVE_GROUP)
 

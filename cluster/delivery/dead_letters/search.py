@@ -9,18 +9,17 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
-from holdfast.records import decode_batch
+from holdfast.cluster.log_cursor import LogCursor
 from holdfast.storage import partitions
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
-#: The work of one step, in index rows. A record, or a KiB, that is decoded counts as ``_DECODED`` rows.
-_STEP = 2_000
-_DECODED = 10
+#: The work of parsing the headers of a record, and of comparing it with the wanted record.
+_MATCH_WORK = 40
 
 
 class Hit(NamedTuple):
-    """Holds a record that a search found, and its place."""
+    """Holds a record that a search found, with its position and append time."""
 
     partition: int
     offset: int
@@ -29,14 +28,11 @@ class Hit(NamedTuple):
 
 
 class Search:
-    """Finds records with headers among those that a partition has when the first step is made.
+    """Finds matching records in the batches with headers that a partition has at the first step.
 
     Args:
         since_us: records that were appended earlier are left out.
-        timestamp_us: of the records that are wanted; None: not known.
-
-    Attributes:
-        done: the search has reached its end.
+        timestamp_us: the event time of the wanted records, or None if it is not known.
     """
 
     def __init__(
@@ -49,41 +45,30 @@ class Search:
         timestamp_us: int | None,
     ) -> None:
         self.hits: list[Hit] = []
-        self.done = False
         self._key = topic_id, partition
         self._matches = matches
         self._since_us = since_us
         self._timestamp_us = timestamp_us
-        self._next = 0
-        self._end: int | None = None
+        self._cursor: LogCursor | None = None
+
+    @property
+    def done(self) -> bool:
+        """Tell whether the search has reached its end."""
+        return self._cursor is not None and self._cursor.done
 
     def step(self, reader: Reader) -> None:
-        """Search the next batches.
-
-        Raises:
-            DamagedRowError: a batch is damaged on this node; the next step begins with it.
-        """
-        if self._end is None:
+        """Search the next batches. This raises the errors of ``LogCursor.rows``."""
+        if self._cursor is None:
             state = partitions.read_state(reader, *self._key)
-            self._next = partitions.offset_at_time(reader, *self._key, self._since_us, "append")
-            self._end = 0 if state is None else state.next_offset
-        work, wanted = 0, self._timestamp_us
-        for row in partitions.index_scan(reader, *self._key, self._next):
-            if row.base_offset >= self._end:
-                break
-            if work >= _STEP:
-                return
-            work += 1
-            if not row.is_hole and (wanted is None or row.min_timestamp_us <= wanted <= row.max_timestamp_us):
-                work += _DECODED * max(row.count, row.length >> 10)
-                self._search_batch(reader, row)
-            self._next = row.next_offset
-        self.done = True
+            first = partitions.offset_at_time(reader, *self._key, self._since_us, "append")
+            self._cursor = LogCursor(*self._key, first, 0 if state is None else state.next_offset)
+        for row, batch in self._cursor.batches(reader, self._may_hold_time):
+            for at, timestamp_us in enumerate(batch.timestamps_us if batch.has_headers else ()):
+                if self._timestamp_us in (None, timestamp_us):
+                    self._cursor.spend(_MATCH_WORK)
+                    if self._matches(record := column(batch, at)):
+                        self.hits.append(Hit(row.partition, row.base_offset + at, row.append_time_us, record))
 
-    def _search_batch(self, reader: Reader, row: IndexRow) -> None:
-        batch = decode_batch(partitions.read_batch(reader, row))
-        if not batch.has_headers:
-            return
-        for at, timestamp_us in enumerate(batch.timestamps_us):
-            if self._timestamp_us in (None, timestamp_us) and self._matches(record := column(batch, at)):
-                self.hits.append(Hit(self._key[1], row.base_offset + at, row.append_time_us, record))
+    def _may_hold_time(self, row: IndexRow) -> bool:
+        wanted = self._timestamp_us
+        return wanted is None or row.min_timestamp_us <= wanted <= row.max_timestamp_us

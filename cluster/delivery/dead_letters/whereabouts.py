@@ -13,13 +13,13 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition, Semantics
+from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.common.redrives import addressee
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
 from holdfast.conditions.deletions import is_deletion, is_from_erase, judge_deletion
 from holdfast.headers import REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS, REDRIVE_TARGET
-from holdfast.records import decode_batch
 from holdfast.storage import acks, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.bits import CHUNK_BITS
 from holdfast.storage.flows import FlowRow
@@ -78,13 +78,8 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     row = partitions.index_at(reader, place.topic.id, place.partition, place.offset)
     if row is None or row.is_removed(place.offset):
         return None
-    batch = decode_batch(partitions.read_batch(reader, row))
-    return StoredRecord(
-        place,
-        row.append_time_us,
-        record_format.column(batch, place.offset - row.base_offset),
-        row.appended_at,
-    )
+    record = record_format.column(read_decoded(reader, row), place.offset - row.base_offset)
+    return StoredRecord(place, row.append_time_us, record, row.appended_at)
 
 
 def is_settled(reader: Reader, group: str, place: Place) -> bool:

@@ -27,8 +27,8 @@ class RecordTrail:
     """Searches each dead-letter topic once, however many groups share it.
 
     Args:
-        record: None: retention has removed it.
-        seconds: for all searches together.
+        record: the record, or None if it has been removed.
+        seconds: the time limit of all searches together.
     """
 
     def __init__(
@@ -51,25 +51,25 @@ class RecordTrail:
         """Mark the record as dead in those of these groups that have a letter of it in this topic.
 
         Args:
-            groups: each with the time of its creation; older letters are of a deleted group of that name.
+            groups: each with its creation time. An older letter belongs to a deleted group of the same name.
         """
         searches = letter_searches(dead, self._place, self._record)
         latest: dict[str, Found] = {}
         for search in searches:
-            while not search.done and await self._step(search):
-                pass
+            await self._run(search, find_all=True)
             for hit in search.hits:
                 letter = record_format.read(hit.record)
                 if not letter.death.replay:  # The letter of a named replay says nothing of the live group.
                     latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
-        is_whole = all(search.done for search in searches)
+        is_complete = all(search.done for search in searches)
         for each, created_us in groups:
             if each.group in latest and latest[each.group].dead_us >= created_us:
                 await self._mark_dead(each, dead, latest[each.group])
-            elif not is_whole:
+            elif not is_complete:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
             elif not each.caveat and self._record is not None:
-                # Retention may have removed the letter since the group's rows were read.
+                # ``whereabouts.find`` has checked this too, to rank the caveat among the others, and for a
+                # deleted topic, which is not searched. Retention may have removed the letter since then.
                 with self._store.read() as reader:
                     if lacks_letters(reader, topics.find(reader, dead.name), self._record, created_us):
                         each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
@@ -78,8 +78,7 @@ class RecordTrail:
         """Search for the copy or the dead letter that a route made of the record."""
         await asyncio.sleep(0)
         for topic, search in route.searches:
-            while not (search.done or search.hits) and await self._step(search):
-                pass
+            await self._run(search)
             if search.hits:
                 route.found(topic, hit := search.hits[0])
                 if route.answer.stage == groups_pb2.ROUTE_STAGE_FAILED:
@@ -105,8 +104,7 @@ class RecordTrail:
         if not each.taken_off:
             return
         search = copy_search(self._place, found)
-        while not (search.done or search.hits) and await self._step(search):
-            pass
+        await self._run(search)
         if search.hits:
             copy = search.hits[0]
             fill_place(each.redriven_as, Place(self._place.topic, copy.partition, copy.offset))
@@ -115,19 +113,19 @@ class RecordTrail:
         elif self._record is None:
             each.caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED  # Its copy may be removed too.
 
-    async def _step(self, search: Search) -> bool:
-        """Make one step of a search, and let others run; False: the time is over."""
-        left = self._until - self._clock.monotonic()
-        if left <= 0:
-            return False
+    async def _run(self, search: Search, *, find_all: bool = False) -> None:
+        """Run a search until its first hit, or until its end with ``find_all``. Stop when the time is up."""
 
         def step() -> None:
             with self._store.read() as reader:
                 search.step(reader)
 
-        await self._bridge.read_repaired(step, left)
-        await asyncio.sleep(0)
-        return True
+        while not search.done and (find_all or not search.hits):
+            left = self._until - self._clock.monotonic()
+            if left <= 0:
+                return
+            await self._bridge.read_repaired(step, left)
+            await asyncio.sleep(0)
 
 
 def fill_place(message: groups_pb2.RetryPlace, place: Place) -> None:

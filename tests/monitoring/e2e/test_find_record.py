@@ -14,7 +14,7 @@ import pytest
 import holdfast
 from holdfast import GroupDefinition, Retry
 from holdfast.client.model.events import Assigned
-from holdfast.cluster.delivery.dead_letters import search
+from holdfast.cluster import log_cursor
 from holdfast.errors import InvalidArgumentError, OffsetOutOfRangeError, UnknownTopicError
 from holdfast.rpc.services.groups import find_record
 from holdfast.rpc.services.groups.record_trail import RecordTrail
@@ -209,7 +209,7 @@ async def test_a_discarded_letter_has_no_copy(bus):
 
 
 async def test_groups_that_share_a_dead_letter_topic_each_have_their_own_copy(bus, monkeypatch):
-    monkeypatch.setattr(search, "_STEP", 1)
+    monkeypatch.setattr(log_cursor, "STEP_WORK", 1)
     await bus.put_group("second", DEATHLY)
     await consume(bus, "second", error="neither")
     for _ in range(5):
