@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.wanted import WantedBatches
-from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK
 from holdfast.cluster.configuration import applied_level
+from holdfast.cluster.log_cursor import ROW_WORK, STEP_WORK
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.feature_levels import MEASURING
 from holdfast.storage import cursors, journal, references

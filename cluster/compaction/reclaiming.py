@@ -10,7 +10,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.compaction.expiry import expires_soon
 from holdfast.cluster.compaction.wanted import WantedBatches
-from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK, work_of_bytes
+from holdfast.cluster.log_cursor import ROW_WORK, STEP_WORK, work_of_bytes
 from holdfast.storage import archive, erasures, journal, partitions, references, topics, waste
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError

@@ -9,11 +9,11 @@ from __future__ import annotations
 import xxhash
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK
 from holdfast.cluster.delivery.dead_letters.record_format import group_of
 from holdfast.cluster.delivery.dead_letters.redrive import KEEP_MS
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.cluster.log_cursor import LogCursor
 from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import definition_of
@@ -53,8 +53,8 @@ class RemovedLetters:
         self.done = False
         self._group = group_of(topic.name)
         self._key = topic.id, partition
-        #: The first offset that was not looked at, and the same once the last operation is applied.
-        self._cursor = self._proposed = 0
+        #: The next step begins at ``_offset``, which moves to ``_proposed`` when the transaction is applied.
+        self._offset = self._proposed = 0
 
     def step(self, reader: Reader) -> bytes | None:
         """Look at the next rows, and return a transaction that settles their removed records, if any.
@@ -69,25 +69,26 @@ class RemovedLetters:
         settled = Settled()
         floor = groups.committed(reader, self._group, *self._key) or 0
         settled.load(floor, acks.scan(reader, flow_keys.flow_key(self._group, *self._key)))
-        first = reached = settled.next_open(max(self._cursor, state.start_offset))
+        first = settled.next_open(max(self._offset, state.start_offset))
         end = min(state.rewrites.removed_below, first + _MAX_SPAN)
-        self.done = first >= end
+        cursor = LogCursor(*self._key, first, end)
+        self.done = cursor.done
         ranges: list[Range] = []
-        for number, row in enumerate(rewrites.rows_between(reader, *self._key, first, end)):
+        for row in cursor.rows(reader):
             for removed in rewrites.removed_ranges(row, first, end):
                 ranges += settled.open_ranges(*removed)
-            reached = min(row.next_offset, end)
-            if len(ranges) >= _MAX_RUNS or number * ROW_WORK >= STEP_WORK:
-                break
+            if len(ranges) >= _MAX_RUNS:
+                cursor.end_step()
+        reached = min(cursor.offset, end)
         if not ranges:
-            self._cursor = reached
+            self._offset = reached
             return None
         self._proposed = ranges[_MAX_RUNS][0] if len(ranges) > _MAX_RUNS else reached
         return self._transaction(ranges[:_MAX_RUNS])
 
     def stored(self) -> None:
         """Note that the last transaction was applied."""
-        self._cursor = self._proposed
+        self._offset = self._proposed
 
     def refused(self, *, no_room: bool = False) -> None:
         """Note that the last transaction may not have been applied; the next step reads the rows again."""

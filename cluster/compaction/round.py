@@ -13,10 +13,10 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.compaction.latest import LatestOffsets
 from holdfast.cluster.compaction.planning import Plan
-from holdfast.cluster.compaction.work import STEP_WORK, work_of
+from holdfast.cluster.log_cursor import LogCursor, work_of_batch
 from holdfast.common import redrives
-from holdfast.records import DecodedBatch, decode_batch
-from holdfast.storage import partitions, rewrites, topics
+from holdfast.records import DecodedBatch
+from holdfast.storage import partitions, topics
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
@@ -40,16 +40,14 @@ class Round:
         max_key_bytes: the memory for keys. When it is used up, the round ends earlier than planned.
 
     Attributes:
-        reached: the offset up to which keys were read. The partition is clean below it after the round.
         removed: the number of records that the round is known to have removed.
-        keyless: the number of records without a key among those that it has read keys of.
+        keyless: the number of records without a key among the records whose keys the round has read.
         is_complete: the round has removed all that it should, and has stored its progress.
         lacked_room: its part of the reserve was used up; from then on it removed only whole batches.
     """
 
     def __init__(self, plan: Plan, max_key_bytes: int) -> None:
         self.plan = plan
-        self.reached = plan.clean_below
         self.removed = self.keyless = 0
         self.is_complete = self.lacked_room = False
         self._key = plan.topic.id, plan.partition
@@ -57,13 +55,20 @@ class Round:
         self._latest = LatestOffsets(max_key_bytes)
         self._has_tombstones = False
         self._draft = _new_draft()
-        #: The first offset that the removal has not looked at, and the same before the draft was begun.
-        self._cursor = self._confirmed = 0
+        self._keys = LogCursor(*self._key, plan.clean_below, plan.old_below)
+        self._removal = LogCursor(*self._key, 0, 0)  # Its end is known when the keys are read.
+        #: The removal returns to this offset when its draft is refused.
+        self._confirmed = 0
 
     @property
     def done(self) -> bool:
         """Tell whether the round has ended."""
         return self._phase is _Phase.DONE
+
+    @property
+    def reached(self) -> int:
+        """Return the offset up to which keys were read. The partition is clean below it after the round."""
+        return self._keys.offset
 
     @property
     def offsets_done(self) -> float:
@@ -81,9 +86,9 @@ class Round:
         if state is None or self._phase is _Phase.FREE_KEYS or self._settings_changed(reader):
             self._phase = _Phase.DONE if self._latest.free_some(_FREED_PER_STEP) else _Phase.FREE_KEYS
         elif self._phase is _Phase.READ_KEYS:
-            self._read_keys(reader, state.start_offset)
+            self._read_keys(reader)
         elif self._phase is _Phase.REMOVE:
-            return self._remove(reader, state.start_offset)
+            return self._remove(reader)
         elif self._phase is _Phase.STORE_PROGRESS:
             return encode_op(log_pb2.Op(compacted=self._progress()))
         return None
@@ -93,12 +98,12 @@ class Round:
         if self._phase is _Phase.STORE_PROGRESS:
             self._phase, self.is_complete = _Phase.FREE_KEYS, True
         self.removed += self._draft.removed
-        self._draft, self._confirmed = _new_draft(), self._cursor
+        self._draft, self._confirmed = _new_draft(), self._removal.offset
 
     def refused(self, *, no_room: bool = False) -> None:
         """Note that the last operation may not have been applied, and go back to its first batch."""
         self.lacked_room |= no_room
-        self._draft, self._cursor = _new_draft(), self._confirmed
+        self._draft, self._removal.offset = _new_draft(), self._confirmed
 
     def _settings_changed(self, reader: Reader) -> bool:
         """Tell whether the topic is gone, or now keeps records that the plan would remove."""
@@ -107,49 +112,38 @@ class Round:
             return True
         return topic.tombstone_ttl_ms > planned.tombstone_ttl_ms
 
-    def _read_keys(self, reader: Reader, start_offset: int) -> None:
-        work, end = 0, self.plan.old_below
-        self.reached = max(self.reached, start_offset)
-        for row in rewrites.rows_between(reader, *self._key, self.reached, end):
-            if not row.is_hole:
-                batch = decode_batch(partitions.read_batch(reader, row, verify=True))
-                self._latest.add(redrives.superseding_keys(self.plan.topic.name, batch), row.base_offset)
-                self.keyless += batch.keys.count(b"") - row.removed_count
-                self._has_tombstones = self._has_tombstones or bool(_tombstones(row, batch))
-            self.reached = row.next_offset
-            work += work_of(row)
-            if work >= STEP_WORK or self._latest.full:
-                break
-        if self.reached >= end or self._latest.full:
-            self._phase = _Phase.REMOVE
+    def _read_keys(self, reader: Reader) -> None:
+        for row, batch in self._keys.batches(reader):
+            self._latest.add(redrives.superseding_keys(self.plan.topic.name, batch), row.base_offset)
+            self.keyless += batch.keys.count(b"") - row.removed_count
+            self._has_tombstones = self._has_tombstones or bool(_tombstones(row, batch))
+            if self._latest.full:
+                self._keys.end_step()
+        if self._keys.done or self._latest.full:
+            end = self.reached if self.reached > self.plan.clean_below else self.plan.expired_below
+            self._phase, self._removal = _Phase.REMOVE, LogCursor(*self._key, 0, end)
 
-    def _remove(self, reader: Reader, start_offset: int) -> bytes | None:
-        work = 0
-        end = self.reached if self.reached > self.plan.clean_below else self.plan.expired_below
-        self._cursor = max(self._cursor, start_offset)
-        for row in rewrites.rows_between(reader, *self._key, self._cursor, end):
-            work += work_of(row) * (2 if not row.is_hole and self._remove_from(reader, row) else 1)
-            self._cursor = row.next_offset
-            if work >= STEP_WORK or self._draft.full:
-                break
+    def _remove(self, reader: Reader) -> bytes | None:
+        for row, batch in self._removal.batches(reader):
+            self._remove_from(reader, row, batch)
+            if self._draft.full:
+                self._removal.end_step()
         if not self._draft:
-            self._confirmed = self._cursor
-            if self._cursor >= end:
+            self._confirmed = self._removal.offset
+            if self._removal.done:
                 self._phase = _Phase.FREE_KEYS if self.lacked_room else _Phase.STORE_PROGRESS
-        elif self._draft.full or self._cursor >= end:
+        elif self._draft.full or self._removal.done:
             return encode_op(self._draft.op, self._draft.batches)
         return None
 
-    def _remove_from(self, reader: Reader, row: IndexRow) -> bool:
+    def _remove_from(self, reader: Reader, row: IndexRow, batch: DecodedBatch) -> None:
         """Add the superseded records and the expired tombstones of a batch to the draft, if it has any."""
-        batch = decode_batch(partitions.read_batch(reader, row, verify=True))
         offsets = set(self._latest.superseded(batch.keys, row.base_offset))
         if row.base_offset < self.plan.expired_below:
             offsets.update(_tombstones(row, batch))
-        if not offsets or (self.lacked_room and len(offsets) + row.removed_count < row.count):
-            return False
-        self._draft.remove(reader, row, offsets, batch)
-        return True
+        if offsets and (not self.lacked_room or len(offsets) + row.removed_count >= row.count):
+            self._draft.remove(reader, row, offsets, batch)
+            self._removal.spend(work_of_batch(row))
 
     def _progress(self) -> log_pb2.CompactedOp:
         return log_pb2.CompactedOp(

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from google.protobuf.message import Message
 
 from holdfast.cluster.commands import decode_entry
-from holdfast.cluster.compaction.work import ROW_WORK, work_of_bytes
+from holdfast.cluster.log_cursor import ROW_WORK, work_of_bytes
 from holdfast.cluster.names import AUDIT_TOPIC
 from holdfast.storage import archive, journal, partitions, references, topics
 from holdfast.storage.batch_rows import IndexRow

@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
-
-#: The work of one step, in records that are looked up by their key. A step takes a few milliseconds.
-STEP_WORK = 8_000
-#: The work of reading an index row, and the bytes of a batch that cost as much as one record.
-ROW_WORK = 20
-_BYTES_PER_RECORD = 256
 
 
 class Work(Protocol):
@@ -41,13 +34,3 @@ class Work(Protocol):
             no_room: the disks are full.
         """
         ...
-
-
-def work_of(row: IndexRow) -> int:
-    """Return the work of reading and decoding a row's batch, or of encoding it."""
-    return ROW_WORK if row.is_hole else 3 * ROW_WORK + row.count + work_of_bytes(row.length)
-
-
-def work_of_bytes(length: int) -> int:
-    """Return the work of reading and checking bytes."""
-    return length // _BYTES_PER_RECORD
