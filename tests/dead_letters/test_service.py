@@ -368,7 +368,7 @@ async def test_letters_of_a_deleted_topic_stay_listed(node: Node) -> None:
 
 
 async def test_a_topic_that_is_deleted_during_a_redrive_keeps_its_letters(node: Node) -> None:
-    """Between the look at it and the entry: the step is halved until what is at fault stands alone."""
+    """The topic goes between the check and the entry. The step is halved until the bad letter is alone."""
     await node.create("other")
     await node.die(*[(0, letter(b"%d" % n, topic="other" if n == 2 else "orders")) for n in range(5)])
     engine = node.engine

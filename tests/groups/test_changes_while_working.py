@@ -31,7 +31,7 @@ def test_a_group_keeps_its_guarantees_while_an_operator_changes_it(seed: int) ->
 
 @pytest.mark.slow
 def test_the_seeds_cover_every_operator_action() -> None:
-    """A run in which the operator looks on would pass as well."""
+    """The guarantees would also hold in a run in which the operator does nothing."""
     done: Counter[str] = Counter()
     together: Counter[tuple[int, str, int]] = Counter()
     for seed in SEEDS:

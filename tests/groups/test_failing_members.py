@@ -30,7 +30,7 @@ def test_members_keep_their_guarantees_under_faults(seed: int) -> None:
 
 @pytest.mark.slow
 def test_the_seeds_cover_every_outcome_and_member_deaths() -> None:
-    """A run that asks nothing of the group would pass as well."""
+    """The guarantees would also hold in a run without failures."""
     told: Counter[str] = Counter()
     handed = deaths = 0
     for seed in SEEDS:
@@ -76,7 +76,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 
 @pytest.mark.slow
 def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without them a new leader gives a second member what a first one still works on."""
+    """Without claims, a new leader gives a second member the records that the first still handles."""
 
     def hold(self: Flow, *_: object) -> list[Range]:
         return []

@@ -33,7 +33,7 @@ def test_receive_callers_keep_their_guarantees_under_faults(seed: int) -> None:
 
 @pytest.mark.slow
 def test_the_seeds_cover_repeated_calls_every_outcome_and_refusals() -> None:
-    """A run that asks nothing of the calls would pass as well."""
+    """The guarantees would also hold in a run without these cases."""
     events: list[Any] = []
     for seed in SEEDS:
         began = Run(replace(make_plan(seed), guests=("callers",)), NONE)

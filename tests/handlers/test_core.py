@@ -454,7 +454,7 @@ async def _hook(partitions: list[tuple[str, int]]) -> None:
 
 
 def test_at_most_once_drops_the_queued_records_of_a_lost_partition() -> None:
-    """It is settled, and lost: what a handler keeps for the partition is put away, or was never there."""
+    """The records are already settled, but the handler's state for the partition is gone."""
     runner = core(
         semantics="at_most_once", ordering="partition", dead_letter=None, on_assigned=_hook, on_revoked=_hook
     )

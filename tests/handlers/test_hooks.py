@@ -471,7 +471,7 @@ class Paid:
 async def test_on_revoked_follows_an_on_assigned_thread_that_ends_during_shutdown(
     handlers: int, start: Run
 ) -> None:
-    """A thread cannot be cancelled: what its on_assigned made is there, and has to be put away."""
+    """A thread cannot be cancelled, so on_revoked must clean up after its on_assigned."""
     said: list[Any] = []
     begun, gate = threading.Event(), threading.Event()
 
@@ -508,7 +508,7 @@ async def test_on_revoked_follows_an_on_assigned_thread_that_ends_during_shutdow
 async def test_an_on_assigned_thread_that_fails_during_shutdown_is_not_retried(
     failing: bool, start: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Nor does one that hangs hold up who ends at once."""
+    """A hanging hook does not delay an abort either."""
     begun, gate = threading.Event(), threading.Event()
     calls: list[Any] = []
 

@@ -122,7 +122,7 @@ def test_two_concurrent_transactions_cannot_both_begin_a_record(database: Any) -
 
 
 def test_a_lock_that_cannot_be_waited_for_says_why(database: Any) -> None:
-    """SQLite refuses at once who has read, whatever the timeout."""
+    """SQLite refuses a transaction that has already read at once, whatever the timeout."""
     first, second = database.open(), database.open()
 
     def run(text: str) -> Any:

@@ -176,7 +176,7 @@ async def test_empty_keys_count_as_no_keys() -> None:
 
 
 async def test_a_large_request_with_keys() -> None:
-    """One that would be taken apart by hand without them."""
+    """Without keys, a request of this size would take the fast parser."""
     async with Served(make_engine()) as served:
         await with_topic(served)
         for repeat in (False, True):

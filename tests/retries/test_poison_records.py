@@ -29,7 +29,7 @@ def test_members_keep_their_guarantees_with_poison_records(seed: int, guest: str
 
 @pytest.mark.slow
 def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
-    """A run in which nobody dies would pass as well."""
+    """The guarantees would also hold in a run in which no member dies."""
     deaths = letters = 0
     attempts: Counter[int] = Counter()
     for seed in SEEDS:
@@ -48,7 +48,7 @@ def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
 
 @pytest.mark.slow
 def test_the_seeds_cover_at_most_once_deliveries() -> None:
-    """A run in which nothing is handed out would pass as well."""
+    """The guarantees would also hold in a run without deliveries."""
     handed = 0
     for seed in SEEDS:
         began = Run(_plan(seed, "once"), NONE)

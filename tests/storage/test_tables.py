@@ -115,7 +115,7 @@ def test_group_offsets(store: Store) -> None:
 
 
 def test_a_topics_deletion_resumes_at_its_cursor(store: Store) -> None:
-    """With ten thousand groups each step would look at all those again that are done."""
+    """Otherwise each step would scan all finished groups again."""
     w = store.writer()
     for n in range(20):
         groups.commit_offset(w, f"g{n:02}", 1 + (n < 15), 0, 1)

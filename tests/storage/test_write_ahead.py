@@ -106,7 +106,7 @@ def test_a_torn_last_record_is_dropped(store: LmdbStore, tmp_path: Path) -> None
 
 
 def test_a_damaged_record_in_the_middle_of_the_log_is_refused(store: LmdbStore, tmp_path: Path) -> None:
-    """It was acknowledged, and so were those behind it: to go on without them would be to lose them."""
+    """The record and those behind it were acknowledged, so skipping them would lose data."""
     for number in range(4):
         store.writer().put(T, b"k%d" % number, b"v%d" % number * 50)
         store.persist()
@@ -309,7 +309,7 @@ class FullDisk:
 def test_the_error_for_a_full_disk_says_how_to_recover(
     store: LmdbStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """To start again, as after other faults, would end in the same way."""
+    """A plain restart, which helps after other faults, would fail in the same way."""
     store.writer().put(T, b"k", b"v")
     writer = store._side.opened
     monkeypatch.setattr(writer, "txn", FullDisk(writer.txn))
@@ -408,7 +408,7 @@ TestModel.settings = settings(max_examples=25, stateful_step_count=25, deadline=
 def test_opening_syncs_the_files_that_an_earlier_process_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It may have ended between laying the file out and syncing it, or its place in the folder."""
+    """The process may have ended before it synced the file or its directory entry."""
     opened(tmp_path / "env").close()
     synced: set[str] = set()
     stock = os.fsync

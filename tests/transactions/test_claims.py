@@ -278,7 +278,7 @@ def test_a_partition_that_moves_during_a_transaction_redelivers_all_its_records(
 
 
 def test_the_leader_learns_that_another_transaction_settled_a_record() -> None:
-    """By place, through another node: this leader hears of it with the refusal, at the latest."""
+    """Another node consumed the record by position. The leader learns of that from the refusal."""
     world, a = one(NONE)
     claim = world.leader.claim(consumed(a, A))
     assert commit(world, claim, 7) is None  # somebody else's, in effect

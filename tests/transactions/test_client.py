@@ -222,7 +222,7 @@ async def test_a_refusal_raises_with_its_cause_and_settles_nothing(cause: type[H
 
 
 async def test_a_refused_transaction_releases_its_consumed_records() -> None:
-    """Or its member would have it for ever, and it would never come again."""
+    """Otherwise the member would hold the records for ever."""
     member = Member()
     member.leases = {5: 2, 6: 2}
     transaction = begin(Scripted(LeaseExpiredError("5 is over")))
@@ -297,7 +297,7 @@ async def test_consuming_a_lost_record_is_refused_without_a_request() -> None:
 
 
 async def test_a_retry_after_an_unknown_outcome_keeps_the_old_lease_of_a_lost_record() -> None:
-    """The first try did it, so nothing is leased to the member any more: only the broker can say so."""
+    """The first try committed and ended the lease, and only the broker knows that."""
     member = Member()
     member.leases = {5: 2}
     connection = Scripted(OutcomeUnknownError("?", retry_after_ms=1), answer())

@@ -418,7 +418,7 @@ def test_consuming_unleased_records_marks_a_defined_group_as_changed(replica: Re
 
 
 def test_a_hidden_group_is_deleted_with_its_topic(replica: Replica) -> None:
-    """Or topics of dead letters that come and go would fill the bound of groups."""
+    """Otherwise deleted dead-letter topics would use up the limit of groups."""
     replica.do(transaction(1, consume=[("_dead/a", {(1, 0): {1, 3}, (1, 1): {0}}), ("g", {(1, 0): {0}})]))
     replica.do(delete("a"))
     assert groups.list_groups(replica.w) == ["g"]

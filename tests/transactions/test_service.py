@@ -256,7 +256,7 @@ async def test_owned_partitions_need_their_fence(node: Node) -> None:
 
 
 async def test_a_seek_fences_a_transaction_in_flight(node: Node) -> None:
-    """The flow has no owner, yet its fence moves between the look at it and the entry."""
+    """The flow has no owner, but its fence moves between the check and the log entry."""
     writer = node.engine.store.writer()
     flows.write(writer, GROUP, node.topic_id, node.partition, FlowRow(fence=9))
     node.engine.store.commit()
@@ -304,7 +304,7 @@ async def test_a_repeat_is_answered_when_a_topic_is_gone_by_then(node: Node) -> 
 
 
 async def test_a_repeated_transaction_renounces_its_new_claim(node: Node) -> None:
-    """The first call did that, and somebody has set the group's position since."""
+    """The first call settled the record, and a seek has made it unsettled again."""
     node.shared.groups = sessions = Sessions(node.topic_id)
     request = {"transaction_id": b"r" * 16, "consume": [session(0, slot=node.partition)]}
     await node.transact(**request)
@@ -346,7 +346,7 @@ async def test_a_repeat_gets_the_first_answer_although_its_session_is_gone(node:
 
 
 async def test_a_repeat_waits_for_an_abandoned_transaction_to_be_decided(node: Node) -> None:
-    """Who passed it on is gone, and it is in the log of a leader that cannot commit at the moment."""
+    """The forwarding broker is gone, and the entry is in the log of a leader that cannot commit yet."""
     node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {
         "transaction_id": b"r" * 16,
@@ -433,7 +433,7 @@ async def test_a_transaction_over_a_size_limit_is_refused_before_it_is_proposed(
 
 
 async def test_an_oversized_append_is_refused_as_a_too_large_transaction(node: Node) -> None:
-    """Not as a request of one publish, whose bound is the same."""
+    """A publish request has the same limit, but the error must name the transaction."""
     records = [record(b"x" * (1 << 20 >> 1)) for _ in range(33)]
     reason, facts = await node.refused(appends=[plain("t", *records)])
     assert (reason, facts["limit"]) == ("TRANSACTION_TOO_LARGE", str(16 << 20))

@@ -38,7 +38,7 @@ def test_transactions_keep_their_guarantees_under_faults(seed: int) -> None:
 
 @pytest.mark.slow
 def test_the_seeds_cover_committed_refused_and_repeated_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that asks nothing of them would pass as well."""
+    """The guarantees would also hold in a run without these cases."""
     outcomes: Counter[str] = Counter()
     calls: Counter[str] = Counter()
     together = 0
@@ -77,6 +77,6 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 def test_the_checker_finds_records_that_only_the_broker_counts_as_leased(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Behind one that its member gave back, not knowing that its transaction had settled it."""
+    """The records lie behind one that the member released, unaware that its transaction had committed."""
     monkeypatch.setattr(OrderedFlow, "nack", Flow.nack)
     assert "worker-stuck" in _found(12, 15, 18, 30)

@@ -172,7 +172,7 @@ def test_deliveries_behind_a_nack_are_dropped_until_the_broker_answers_it() -> N
 
 
 def test_a_redelivery_between_two_settle_answers_and_later_deliveries_are_valid() -> None:
-    """The broker hears of the failure, hands out again what that made void, then hears of the drop."""
+    """The broker gets the nack, redelivers the voided records, and only then gets their release."""
     handed = member(in_order=True)
     handed.hand(1, 1, [0, 1])
     begin(handed, 1, 0)
@@ -189,7 +189,7 @@ def test_a_redelivery_between_two_settle_answers_and_later_deliveries_are_valid(
 
 
 def test_a_delivery_behind_a_dropped_delivery_is_dropped_too() -> None:
-    """It is given back in a Settle of its own; the answer to an earlier one says nothing of it."""
+    """The dropped delivery has its own Settle, which the answer to an earlier Settle does not confirm."""
     handed = member(in_order=True)
     handed.hand(1, 1, [0])
     handed.nack(0, 0, RETRY)
@@ -204,7 +204,7 @@ def test_a_delivery_behind_a_dropped_delivery_is_dropped_too() -> None:
 
 
 def test_delivery_of_earlier_offsets_does_not_confirm_a_nack() -> None:
-    """A member came back with a record that has failed; those before it were never here."""
+    """A member reconnects with a failed record, and never held the records before it."""
     handed = claiming(in_order=True)
     handed.nack(0, 2, RETRY)
     assign(handed, 1, kept=[bus_pb2.Holding(topic="t", partition=0, base=2, runs=[0, 1])])
@@ -477,7 +477,7 @@ def test_a_record_that_a_transaction_consumes_needs_no_ack() -> None:
 
 
 def test_many_acks_are_split_over_several_messages() -> None:
-    """Brokers refuse a message of more than they can answer without holding up others."""
+    """Brokers refuse a message with so many items that answering it would delay other members."""
     handed = member()
     each_second = range(0, 4 * MAX_ITEMS, 2)
     handed.hand(1, 5, range(4 * MAX_ITEMS))

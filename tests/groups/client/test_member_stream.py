@@ -38,7 +38,7 @@ async def test_a_delivery_limit_holds_across_disconnects_and_dropped_records() -
 
 
 async def test_a_frozen_member_ignores_an_assignment_from_a_replaced_leader() -> None:
-    """What that one sent last is still to be read: it gives it partitions that others have by now."""
+    """The old leader's last message assigns partitions that other members own by now."""
     told: list[SubscriptionEvent] = []
     member = Member(told.append)
     parts = [bus_pb2.AssignedPartition(topic="orders", partition=0, slot=1)]

@@ -146,7 +146,7 @@ def test_a_missing_topic_refuses_the_join_until_it_is_created() -> None:
 
 
 def test_a_mistyped_topic_creates_no_group() -> None:
-    """It would be defined to read what is not there, and nobody could join it under the right name."""
+    """Otherwise the group would read a missing topic, and refuse members with the right topic."""
     world = World()
     wrong = [Client(world, name, definition=definition(["tt"])) for name in "ab"]
     right = Client(world, "c", definition=definition(["t"]))
@@ -269,7 +269,7 @@ def test_a_change_of_leader_moves_nothing() -> None:
 
 
 def test_a_damaged_row_ends_the_streams_of_its_group_and_is_reported() -> None:
-    """Nothing is decided without it, and nothing raised where nobody listens; another node may lead."""
+    """The leader decides nothing without the row, and reports the damage so that another node may lead."""
     world = World({"t": 2})
     a = Client(world, "a", definition=definition())
     world.settle_down()
@@ -319,7 +319,7 @@ def test_a_new_leader_unloads_a_group_whose_members_do_not_reconnect() -> None:
 
 
 def test_an_idle_group_costs_nothing() -> None:
-    """No members, nothing in memory; members that only beat, nothing proposed."""
+    """A group without members takes no memory, and heartbeats cause no proposals."""
     world = World()
     a = Client(world, "a", definition=definition())
     world.run()
@@ -356,7 +356,7 @@ def test_a_member_with_a_revoke_hook_confirms_the_hand_over_itself() -> None:
 
 @pytest.mark.parametrize("fate", ["applied", "lost", "dropped", NoLeaderError("gone")])
 def test_a_partition_is_not_assigned_to_a_member_while_it_moves_to_another(fate: str | NoLeaderError) -> None:
-    """A member would begin with it, and nobody would ask it to put that in order."""
+    """Otherwise the member would begin the partition, and never be asked to hand it over."""
     world = World({"t": 2})
     world.publish("t", 0, b"")
     world.publish("t", 1, b"")
@@ -650,7 +650,7 @@ def test_a_group_continues_after_one_of_its_topics_is_deleted(ordering: int) -> 
 
 
 def test_groups_check_a_new_topic_in_bounded_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of many groups few read it; all of them look, some at a time."""
+    """Few of the groups read the new topic, but each group has to check it."""
     world = World()
     names = [f"g{n:03}" for n in range(250)]
     for name in names:
@@ -696,7 +696,7 @@ def test_members_get_an_error_when_all_topics_of_their_group_are_deleted() -> No
 
 @pytest.mark.parametrize("fate", ["applied", "dropped", NoLeaderError("no")])
 def test_deleting_a_group_during_a_join_gives_a_retriable_error(fate: str | NoLeaderError) -> None:
-    """Whatever became of the seat's operation meanwhile, the member is told to come again."""
+    """The member is asked to retry, whatever the outcome of the operation that adds it."""
     world = World()
     a = Client(world, "a", definition=definition())
     world.step()
@@ -756,7 +756,7 @@ def test_a_deleted_topic_that_matched_a_pattern_is_no_longer_read() -> None:
 @pytest.mark.parametrize("fate", ["lost", "dropped", NoLeaderError("no")])
 @pytest.mark.parametrize("which", [0, 1])
 def test_a_join_succeeds_although_a_proposals_answer_is_lost(fate: str | NoLeaderError, which: int) -> None:
-    """Of the definition, or of the reshape: the answer is lost, with or without the operation."""
+    """The answer to the definition or to the reshape is lost, with or without the operation."""
     world = World()
     a = Client(world, "a", definition=definition())
     for n in range(which + 1):
@@ -895,7 +895,7 @@ def test_a_leader_reloads_a_group_when_the_log_contradicts_it(
 
 
 def test_a_leader_reloads_a_group_instead_of_settling_too_far_ahead() -> None:
-    """That is no want of room, which would be waited for."""
+    """The leader must not wait, as it would if storage were full."""
     world = World({"t": 1}, StateLimits(max_settled_ahead=6))
     a = Client(world, "a", definition=definition(ordering=KEY, max_unacked=5))
     world.run()

@@ -132,7 +132,7 @@ def test_a_second_ack_is_confirmed_when_the_first_is_durable(
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_committed_offsets_are_sent_only_to_members_that_settled(ordering: int) -> None:
-    """A thousand members that are told of a thousand partitions are a million places."""
+    """Otherwise 1,000 members of 1,000 partitions would be sent a million offsets."""
     world, a = one(ordering, start={"credits": 2})
     world.publish("t", 0, b"1", b"2")
     world.run()
@@ -310,7 +310,7 @@ def test_a_nack_with_a_delay_of_its_own() -> None:
 
 
 def test_an_unknown_kind_of_nack_is_a_retry() -> None:
-    """A newer client's stream goes on, and so does the record."""
+    """The stream of a newer client stays open, and the record is redelivered."""
     world, a = one(KEY, retry=retry(initial_ms=2_000))
     world.publish("t", 0, b"k")
     world.run()
@@ -323,7 +323,7 @@ def test_an_unknown_kind_of_nack_is_a_retry() -> None:
 
 
 def test_a_long_error_is_truncated_before_it_is_proposed() -> None:
-    """With all of it, operations would be larger than any may be, and the group would stand still."""
+    """With the full text, operations would exceed their size limit, and the group would stall."""
     world, a = one(NONE)
     world.publish("t", 0, *[b""] * 50)
     world.run()
@@ -376,7 +376,7 @@ def test_a_timed_park_ends_with_a_redelivery() -> None:
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 def test_a_refused_end_of_a_park_is_retried(ordering: int) -> None:
-    """Groups read as many partitions as they may, and another record of the operation wants one more."""
+    """The cluster is at its limit of partitions, and another record of the operation needs one more."""
     world, a = one(ordering)
     world.publish("t", 0, b"1")
     world.run()
@@ -549,7 +549,7 @@ def test_a_dead_letter_topic_that_is_gone() -> None:
     assert [text for _, text in row.errors] == [f"{GONE}; it failed with: x"]
 
 
-def test_a_definition_that_lowers_the_attempts() -> None:
+def test_lowering_the_attempts_makes_an_exhausted_record_a_dead_letter() -> None:
     """A record has more attempts than it may: it dies without another."""
     world, a = dying(attempts=5)
     world.publish("t", 0, b"k")
@@ -567,7 +567,7 @@ def test_a_definition_that_lowers_the_attempts() -> None:
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 def test_a_released_record_beyond_lowered_attempts_becomes_a_dead_letter(ordering: int) -> None:
-    """Given back, it has more attempts than it may: it dies, and does not stand in the way of others."""
+    """The record must not block the later records of its key."""
     world, a = dying(ordering, attempts=5)
     world.publish("t", 0, b"k", b"k")
     world.run()
@@ -585,7 +585,7 @@ def test_a_released_record_beyond_lowered_attempts_becomes_a_dead_letter(orderin
 
 
 def test_a_park_holds_though_the_attempts_were_lowered() -> None:
-    """What the state machine does not take for a death must not be proposed as one, again and again."""
+    """Otherwise the leader would keep proposing a dead letter that the state machine refuses."""
     world, a = dying(attempts=5)
     world.publish("t", 0, b"k", b"l")
     world.run()
@@ -688,7 +688,7 @@ def test_a_reconnecting_member_keeps_its_claims_and_loses_no_attempt() -> None:
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_a_claim_too_far_ahead_of_the_floor_is_not_kept(ordering: int) -> None:
-    """It was handed that before somebody sought the group back; the leader who knew is gone."""
+    """The member got the record from an earlier leader, before a seek moved the group back."""
     world, a = one(ordering, world=World({"t": 1}, StateLimits(max_settled_ahead=6)), max_unacked=5)
     world.publish("t", 0, *(b"%d" % n for n in range(20)))
     world.run()
@@ -705,7 +705,7 @@ def test_a_claim_too_far_ahead_of_the_floor_is_not_kept(ordering: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_a_new_leader_bounds_the_records_that_a_member_may_claim(ordering: int) -> None:
-    """Nobody knows whether it was ever given that; what is left out comes again."""
+    """A new leader cannot verify claims, and redelivers the records beyond the bound."""
     world, a = one(ordering, world=World({"t": 2}), start={"credits": 0})
     claims = [("t", partition, offset) for partition in (0, 1) for offset in range(12_000)]
     for partition in (0, 1):
@@ -802,7 +802,7 @@ def test_a_static_member_that_returns_without_claims_counts_as_a_loss() -> None:
 
 @pytest.mark.slow
 def test_a_settle_message_with_too_many_items_is_refused() -> None:
-    """Every item may have to be refused by itself, and everybody else waits meanwhile."""
+    """Each item may need its own refusal, and all other members would wait meanwhile."""
     world, a = one(KEY)
     world.publish("t", 0, b"1", b"2")
     world.run()
@@ -959,7 +959,6 @@ def test_an_extended_lease_outlasts_the_ack_timeout() -> None:
 
 
 def test_max_lease_expires_a_record_despite_heartbeats() -> None:
-    """Heartbeats or not."""
     world, a = one(KEY, ack_timeout_ms=10_000, max_lease_ms=60_000)
     world.publish("t", 0, b"1")
     world.run()
@@ -1173,7 +1172,7 @@ def test_a_change_of_leader_keeps_attempts_and_due_times() -> None:
 
 
 def test_members_keep_their_running_records_across_a_leader_change() -> None:
-    """By key: the others wait until all who may hold something are back."""
+    """With key ordering, deliveries wait until all members that may hold records are back."""
     world = World({"t": 1})
     a = Client(world, "a", definition=definition(ordering=KEY), credits=1)
     world.run()
@@ -1216,7 +1215,7 @@ def test_a_new_leader_waits_a_bounded_time_for_missing_members() -> None:
 
 
 def test_idle_partitions_are_not_scanned() -> None:
-    """A thousand members of a thousand partitions are all asked when one record is appended."""
+    """Otherwise one append would make 1,000 members scan 1,000 partitions each."""
     world, a = one(KEY, world=World({"t": 50}))
     group = world.group
     assert a.session is not None
@@ -1325,7 +1324,7 @@ def test_reaching_max_unacked_is_reported_as_a_pause() -> None:
 
 
 def test_a_member_that_joins_a_paused_partition_is_notified() -> None:
-    """It was not there when delivery stopped, and is given nothing."""
+    """The member was absent when delivery paused, and receives no records."""
     for ordering in (NONE, KEY):
         world, a = one(ordering, max_unacked=2)
         world.publish("t", 0, b"1", b"2", b"3")
@@ -1368,7 +1367,7 @@ def test_a_nack_beyond_the_clusters_retry_limit_is_refused() -> None:
 
 
 def test_a_leader_waits_for_its_fence_before_it_trusts_the_rows() -> None:
-    """The operation is in the log, behind what somebody else changes; its record is not charged again."""
+    """The operation is in the log behind another change, so its record must not be charged again."""
     world, a = one(KEY, retry=retry(initial_ms=60_000))
     world.publish("t", 0, b"1")
     world.run()
@@ -1382,7 +1381,7 @@ def test_a_leader_waits_for_its_fence_before_it_trusts_the_rows() -> None:
 
 
 def test_claims_behind_a_record_that_is_not_due_at_the_new_leader_are_dropped() -> None:
-    """The old leader's was ahead: the record had come again, and what follows behind it."""
+    """The old leader's clock was ahead, so it had redelivered the record and those behind it."""
     world, a = one(PARTITION)
     world.publish("t", 0, b"", b"", b"")
     world.run()

@@ -63,7 +63,7 @@ def test_max_unacked_pauses_no_partition_at_the_end_of_the_log(ordering: int) ->
 
 @pytest.mark.parametrize("ordering", ORDERINGS)
 def test_members_without_credits_are_notified_of_a_pause(ordering: int) -> None:
-    """Nobody asks for records, since each has what it can take."""
+    """No member fetches, because each member has used up its credits."""
     a = one(ordering, max_unacked=2, credits=2)
     a.world.publish("t", 0, b"1", b"2")
     a.world.run()
@@ -87,7 +87,7 @@ def test_a_member_that_reconnects_without_credits_is_notified_of_a_pause(orderin
 
 
 def test_the_next_owner_is_not_notified_of_a_pause_that_has_ended() -> None:
-    """Why it stood still under the owner before is over, and nobody has asked for records since."""
+    """The cause of the pause has ended, and no member has fetched since."""
     a = one(PARTITION, max_unacked=2)
     a.world.publish("t", 0, b"1", b"2", b"3")
     a.world.run()
@@ -102,7 +102,7 @@ def test_the_next_owner_is_not_notified_of_a_pause_that_has_ended() -> None:
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_a_search_for_suspects_leaves_no_stale_pause(ordering: int) -> None:
-    """A partition whose end is found where only suspects are looked for: it is said to go on all the same."""
+    """A fetch that looks only for suspects reaches the partition's end, and must still end the pause."""
     world = World({"s": 1, "t": 1})
     a = Client(world, "a", definition=definition(["s", "t"], ordering=ordering, max_unacked=2))
     world.run()
@@ -164,7 +164,7 @@ def test_the_max_unacked_pause_is_reported_again_when_the_storage_pause_ends() -
 
 
 def test_a_storage_pause_takes_precedence_over_a_max_unacked_pause() -> None:
-    """Somebody has to make room: that delivery reaches its bound besides, or leaves it, changes nothing."""
+    """An operator must free space, whether or not delivery is also at max_unacked."""
     a = full(NONE, max_unacked=3)
     a.world.publish("t", 0, b"n")
     a.pump()
@@ -182,7 +182,6 @@ def test_a_seek_past_a_pending_dead_letter_ends_the_storage_pause() -> None:
 
 @pytest.mark.parametrize("fate", ["lost", "dropped"])
 def test_a_storage_pause_ends_although_the_dead_letters_answer_was_lost(fate: str) -> None:
-    """The answer that would have is lost."""
     a = full()
     a.world.advance(0.5, running=False)
     a.world.step(fate)

@@ -136,7 +136,7 @@ def test_a_partition_drains_before_it_moves() -> None:
 
 
 def test_a_finished_hand_over_does_not_change_a_pending_one() -> None:
-    """Two members give up; when one is done the other is asked for what it was asked for."""
+    """Two members each give up a partition. When one is done, the other's revocation stays the same."""
     world = RebalancingGroup()
     world.join("a", "b")
     world.change()
@@ -211,7 +211,7 @@ def test_a_disconnected_member_keeps_its_partitions_until_the_rejoin_time() -> N
 
 
 def test_partitions_of_a_disconnected_static_member_move_only_after_the_rejoin_time() -> None:
-    """It cannot be told, and what it holds may be known to itself alone."""
+    """The leader cannot ask the member, and may not know which records the member holds."""
     world = RebalancingGroup()
     world.join("a", grace_ms=60_000)
     world.change()

@@ -209,7 +209,7 @@ def test_a_seek_keeps_keys_blocked_while_their_records_are_leased() -> None:
 def test_a_new_leader_delivers_overdue_retries_on_the_first_fetch(
     make: type, cause: log_pb2.RetryCause
 ) -> None:
-    """Nothing else happens: who is told that there is nothing does not ask again."""
+    """No other event follows, and a member that gets no records does not fetch again."""
     w = make(**TWO_ATTEMPTS)
     a = w.member("a")
     w.append(b"k", b"l")
@@ -359,7 +359,7 @@ def test_no_record_overtakes_a_transaction_after_a_release() -> None:
 
 
 def test_a_nack_voids_later_leases_even_if_its_record_was_settled_meanwhile() -> None:
-    """Its member was not told, and has dropped all that it was sent behind it."""
+    """The member does not know of the settlement, and has dropped all later records."""
     w = in_order()
     a = w.member("a")
     w.append(*[b"k"] * 6)
@@ -384,7 +384,7 @@ def test_a_nack_voids_later_leases_even_if_its_record_was_settled_meanwhile() ->
 
 
 def test_a_nack_under_an_earlier_lease_voids_nothing() -> None:
-    """A member drops what comes before its nack is answered, and says so; by then it may have it again."""
+    """A member releases what it got before its nack was answered, but may have those records again."""
     w = in_order()
     a = w.member("a")
     w.append(*[b"k"] * 4)
@@ -398,7 +398,7 @@ def test_a_nack_under_an_earlier_lease_voids_nothing() -> None:
 
 @pytest.mark.parametrize("make", [keyed, in_order, pooled])
 def test_records_released_during_a_transaction_are_redelivered(make: type) -> None:
-    """It does not know what became of the transaction, and gives its records back."""
+    """The member does not know the transaction's outcome, and releases the records."""
     w = make()
     a = w.member("a")
     w.append(*(b"%d" % n for n in range(4)))
@@ -646,7 +646,7 @@ def test_in_order_no_claim_behind_an_undecided_transaction_is_kept(commits: bool
 
 
 def test_claims_beyond_max_unacked_are_kept() -> None:
-    """The leader before heard acks that never became durable, and handed out what they made room for."""
+    """The previous leader delivered more records because of acks that never became durable."""
     for make in (keyed, pooled, in_order):
         w = make(max_unacked=2)
         a = w.member("a")
@@ -665,7 +665,7 @@ def test_claims_beyond_max_unacked_are_kept() -> None:
 
 
 def test_a_key_with_several_claims_is_free_once_all_have_ended() -> None:
-    """Of one member or of several: the leader before heard acks that never became durable, and went on."""
+    """The previous leader delivered the key's next records after acks that never became durable."""
     for first_fails in (False, True):
         w = keyed()
         w.append(b"k", b"k", b"k", b"k")

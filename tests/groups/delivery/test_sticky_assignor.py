@@ -62,7 +62,7 @@ def check(members: set[str], partitions: list[PartitionKey], before: Owners) -> 
 
 
 def test_least_moves_agrees_with_a_brute_force_count() -> None:
-    """The dynamic programme against all choices of who has the larger share, where they can be counted."""
+    """The test tries every choice of the members that get the larger share."""
     draw = random.Random(7)
     for _ in range(200):
         members = {f"m{i}" for i in range(draw.randint(1, 5))}
@@ -118,7 +118,6 @@ def test_random_joins_and_leaves_keep_the_assignment_balanced(
 
 
 def test_one_leave_or_join_among_a_hundred_members_moves_the_minimum() -> None:
-    """One leaves, one joins, and nothing moves that need not."""
     members = {f"m{i:03}" for i in range(100)}
     partitions = all_of({1: 512, 2: 488})
     owners = check(members, partitions, {})
@@ -147,7 +146,7 @@ def test_the_assignment_does_not_depend_on_the_input_order() -> None:
 
 
 def test_topics_are_spread() -> None:
-    """Who joins is given some of each topic, not the whole of one; so is everybody at the start."""
+    """A member gets some partitions of each topic, both at the start and when it joins later."""
     partitions = all_of({1: 8, 2: 8})
     start = share_out({"a", "b"}, partitions, {})
     assert Counter((name, key[0]) for key, name in start.items()) == dict.fromkeys(

@@ -125,7 +125,6 @@ async def test_the_client_creates_reads_seeks_and_deletes_a_group() -> None:
 
 
 async def test_commits_of_a_plain_subscriber_do_not_undo_a_seek() -> None:
-    """No commit of its own undoes the seek."""
     async with holdfast.testing.embedded() as bus, asyncio.timeout(60):
         await bus.create_topic("t")
         await bus.publish_many("t", [b"%d" % n for n in range(3_000)])

@@ -70,7 +70,7 @@ class Rebalances:
 
 @pytest.mark.slow
 async def test_idle_groups_and_members_cause_little_work(tmp_path: Path) -> None:
-    """Groups without members are no more than rows; members without records are their heartbeats."""
+    """A group without members is only rows, and an idle member only sends heartbeats."""
     async with single(tmp_path, SkippingClock()) as node, AsyncExitStack() as stack, asyncio.timeout(60):
         bus = await stack.enter_async_context(connect_to(node))
         await bus.create_topic("orders", partitions=4)

@@ -230,7 +230,7 @@ async def test_an_unknown_group_unknown_topic_or_conflict_raises(tmp_path: Path)
 
 
 async def test_invalid_settlement_arguments_are_refused_in_the_client(tmp_path: Path) -> None:
-    """And to nobody else: brokers end the stream of a member that asks for it."""
+    """The client must refuse them, because a broker would end the member's stream."""
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
         week = 7 * 86_400.0
@@ -340,8 +340,10 @@ async def test_take_on_a_closed_member_yields_to_the_event_loop(tmp_path: Path) 
         await task
 
 
-async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """They hear of it at once, and go on with the others."""
+async def test_members_continue_when_one_of_their_topics_is_deleted(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The members are notified at once, and continue with the other topics."""
     events: list[holdfast.SubscriptionEvent] = []
     async with single(tmp_path) as node, connect_to(node) as bus:
         for topic in ("kept", "gone"):
@@ -367,7 +369,7 @@ async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.
 
 @pytest.mark.slow
 async def test_a_stream_that_ends_without_a_leave_counts_as_a_crash(tmp_path: Path) -> None:
-    """So a killed process looks that a follower passed on, or whose connection was closed for it."""
+    """A killed process looks like this behind a follower, or when the system closes its connection."""
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 1, partitions=1)
         definition = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY)
@@ -391,7 +393,7 @@ async def test_a_stream_that_ends_without_a_leave_counts_as_a_crash(tmp_path: Pa
 async def test_ack_confirmations_ride_on_a_delivery_or_are_sent_alone_when_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """While records are out it waits for one to carry it; when none can come, it is told by itself."""
+    """A confirmation waits for a delivery only while the member has records in flight."""
     patient = partial(DeliverySettings, news_delay=PATIENCE)
     monkeypatch.setattr("holdfast.rpc.runtime.node.DeliverySettings", patient)
     async with single(tmp_path) as node, connect_to(node) as bus:
@@ -637,7 +639,7 @@ async def test_a_brief_forward_clock_jump_does_not_delay_a_retry(tmp_path: Path)
 
 
 async def test_a_consumer_may_hold_more_unsettled_bytes_than_it_prefetches(tmp_path: Path) -> None:
-    """It settles nothing before it has them all."""
+    """The consumer settles no record before it has all of them."""
     size, count = 100_000, 12
     async with single(tmp_path) as node, connect_to(node) as bus:
         await bus.create_topic("large")

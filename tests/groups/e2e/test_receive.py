@@ -159,7 +159,7 @@ async def test_as_many_tokens_as_allowed_are_settled_at_once(tmp_path: Path) -> 
 
 @pytest.mark.slow
 async def test_tokens_of_a_deleted_or_recreated_group_are_refused(tmp_path: Path) -> None:
-    """A group that is made anew begins anew, and one that is gone keeps no other from its acks."""
+    """A token of a deleted group must not fail the acks of other groups."""
     async with single(tmp_path) as (_, client):
         await publish(client, b"a", b"a")
         worker = Worker(client.channel, KEYED)

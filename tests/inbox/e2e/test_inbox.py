@@ -120,7 +120,7 @@ def test_a_killed_consumer_has_each_effect_once_in_postgres(
 
 @pytest.mark.slow
 def test_without_the_inbox_effects_are_repeated(tmp_path: Path) -> None:
-    """That the kills hit where it matters."""
+    """This shows that the kills hit between the effect and its ack."""
     target = str(tmp_path / "db")
     lives("sqlite", target, tmp_path, "--without")
     found, _ = effects("sqlite", target)

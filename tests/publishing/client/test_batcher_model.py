@@ -264,7 +264,7 @@ def test_a_well_filled_batch_does_not_linger(loop: asyncio.AbstractEventLoop) ->
 
 
 def test_records_with_different_timeouts_use_different_batches(loop: asyncio.AbstractEventLoop) -> None:
-    """Else a deadline would be that of somebody else's records."""
+    """Otherwise one call's deadline would apply to another call's records."""
     world = BatcherModel(loop, 5, 1 << 16, partitions=1)
     world.publish_many([1] * 3, timeout=5.0)
     world.publish_many([1] * 4)

@@ -185,7 +185,7 @@ async def test_only_the_refused_record_fails() -> None:
 
 
 async def test_sequences_are_not_reused_after_a_topics_metadata_is_dropped() -> None:
-    """Sequences of before must not be used again: the broker would take new records for repeats."""
+    """The broker would take new records with old sequences for duplicates."""
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("t")
         for number in range(4):

@@ -80,7 +80,7 @@ async def test_idempotency_keys_survive_a_restart(tmp_path: Path) -> None:
 async def test_a_restarting_publisher_stores_each_record_once_while_leaders_are_killed(
     tmp_path: Path,
 ) -> None:
-    """Each life begins with what the one before had sent; in the end all of it is there once."""
+    """Each new process resends the records of the one before."""
     with LocalCluster(tmp_path) as cluster:
         async with holdfast.connect(cluster.endpoints, delivery_timeout=60) as bus:
             await bus.create_topic("t", partitions=2, idempotency_ttl_ms=HOUR_MS)

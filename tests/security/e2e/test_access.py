@@ -200,7 +200,7 @@ async def test_forwarded_calls_keep_their_caller(cluster: list[Broker]) -> None:
 
 
 async def test_a_client_cannot_forge_the_forwarded_caller(cluster: list[Broker]) -> None:
-    """The metadata by which brokers say who called them, from a client that is called like a broker."""
+    """A client with a broker's name sends the metadata in which brokers forward the caller."""
     admin = Admin(cluster[0])
     forged = (
         ("holdfast-forwarded-by", "n1"),

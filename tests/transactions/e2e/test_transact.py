@@ -320,7 +320,7 @@ async def test_members_copy_each_record_once_across_a_leader_change(tmp_path: Pa
 
 
 async def test_a_redriven_record_that_fails_again_meets_the_loop_guard(tmp_path: Path) -> None:
-    """A record dies twice; the guard holds it until its group's members are others."""
+    """The guard refuses a further redrive until the group's members change."""
     async with single(tmp_path) as (broker, client):
         await client.create_topic("dead")
         async with holdfast.connect(broker.client_address) as bus:
