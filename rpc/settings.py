@@ -119,7 +119,7 @@ class Raft(Section, frozen=True):
     election_timeout_max_ms: int = 800
     #: Interval at which the leader sends small records to a follower that has no readers. Batching saves
     #: processor time, but that follower lags by up to 1.5 intervals. If another follower stalls, a publish
-    #: can be delayed just as long. With 0, the leader sends every record at once.
+    #: can wait up to 1.5 intervals. With 0, the leader sends every record at once.
     batch_interval_ms: int = 10
 
 
