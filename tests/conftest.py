@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos import released
-from holdfast.common.contexts import ContextFile
+from holdfast.contexts.file import ContextFile
 
 # gRPC reports each connection that a stopping broker closes. It reads this variable when it is imported.
 # The programs that tests start must not inherit the variable, because they show what a user sees.

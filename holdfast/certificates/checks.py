@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from holdfast.certificates.chains import has_signed, is_authority, trusted_until
-from holdfast.common.key_kinds import fault_of_key_kind
+from holdfast.certificates.key_kinds import fault_of_key_kind
 from holdfast.common.portability import how_to_hide, mode_allows
 
 #: A certificate is due for renewal this long before it expires.

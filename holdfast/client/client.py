@@ -56,10 +56,10 @@ from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
-from holdfast.common.contexts import find
 from holdfast.common.opening import OPENER
 from holdfast.common.snapshots import snapshot
-from holdfast.common.target import FileName, Target
+from holdfast.contexts.file import find
+from holdfast.contexts.target import FileName, Target
 from holdfast.errors import ClosedError
 
 #: Protobuf also takes the name of a topic as bytes.

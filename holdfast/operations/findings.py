@@ -22,8 +22,8 @@ from holdfast import (
 )
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.common.repartitioning import is_repartitioning
-from holdfast.common.target import FileName
 from holdfast.conditions.failures import FAILING_FOR, Failures
+from holdfast.contexts.target import FileName
 from holdfast.text.plain_text import plain, preview
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command

@@ -13,8 +13,8 @@ import pytest
 
 from holdfast.chaos import postgres
 from holdfast.chaos.ports import is_free
-from holdfast.common.contexts import ContextFile
-from holdfast.common.target import Target
+from holdfast.contexts.file import ContextFile
+from holdfast.contexts.target import Target
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = (

@@ -135,7 +135,7 @@ def _split_address(address: str) -> tuple[str, int]:
 
 
 def _token_address(certificate_address: str) -> str:
-    from holdfast.common.target import CERTIFICATE_PORT, TOKEN_PORT
+    from holdfast.contexts.target import CERTIFICATE_PORT, TOKEN_PORT
 
     host, _, port = certificate_address.rpartition(":")
     return f"{host}:{int(port) - CERTIFICATE_PORT + TOKEN_PORT}"

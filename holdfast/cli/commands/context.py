@@ -14,8 +14,8 @@ from holdfast.cli.output.results import Note, Result, Table
 from holdfast.errors import FailedPreconditionError
 
 if TYPE_CHECKING:
-    from holdfast.common.contexts import ContextFile
-    from holdfast.common.target import Target
+    from holdfast.contexts.file import ContextFile
+    from holdfast.contexts.target import Target
 
 app = typer.Typer(
     help="Save the addresses and credentials of clusters under names.",
@@ -66,8 +66,8 @@ def add(
     The context stores the paths of the files, and does not copy them.
     """
     from holdfast import ClientOptions
-    from holdfast.common.credential_files import read_credentials
-    from holdfast.common.target import Target
+    from holdfast.contexts.credential_files import read_credentials
+    from holdfast.contexts.target import Target
 
     if certificate is not None:
         if any((cert, key, token_file)):
@@ -153,7 +153,7 @@ def _override_notes() -> list[str]:
 
 
 def _file() -> ContextFile:
-    from holdfast.common.contexts import ContextFile
+    from holdfast.contexts.file import ContextFile
 
     return ContextFile.of(os.environ)
 

@@ -11,13 +11,13 @@ import typer
 
 from holdfast.cli.framework.repeated_options import warn_overridden
 from holdfast.cli.framework.times import parse_seconds, parsing
-from holdfast.common.local_addresses import LOCAL
+from holdfast.contexts.local_addresses import LOCAL
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.topics import TOPIC_SETTINGS
 from holdfast.text import places, sizes
 
 if TYPE_CHECKING:
-    from holdfast.common.target import Target
+    from holdfast.contexts.target import Target
 
 DEFAULT_ENDPOINTS = ",".join(LOCAL)
 #: Stands for the addresses if the command line has no ``--endpoint``.
@@ -128,8 +128,8 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
         ConfigurationError: there is no such context.
         typer.BadParameter: an address is invalid.
     """
-    from holdfast.common.contexts import find
-    from holdfast.common.target import Target
+    from holdfast.contexts.file import find
+    from holdfast.contexts.target import Target
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
     target = find(given, CONTEXT.get(), os.environ)

@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.common.target import CERTIFICATE_PORT
 from holdfast.common.tasks import cancel
+from holdfast.contexts.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 T = TypeVar("T")

@@ -33,7 +33,7 @@ def start_console(brokers: LocalBrokers, started: Started, timeout: float) -> st
     Raises:
         HoldfastError: it is not installed, has ended, or did not start within `timeout` seconds.
     """
-    from holdfast.common.target import TOKEN_PORT
+    from holdfast.contexts.target import TOKEN_PORT
 
     check_installed()
     ports = [int(broker.client.rpartition(":")[2]) for broker in brokers.brokers]

@@ -43,9 +43,9 @@ from holdfast.client.model.types import (
 )
 from holdfast.client.process.green_threads import check_threads
 from holdfast.client.publishing.transaction import Transaction
-from holdfast.common.target import FileName
 from holdfast.common.worker_states import WorkerStatus
 from holdfast.conditions import Condition
+from holdfast.contexts.target import FileName
 
 if TYPE_CHECKING:
     from typing_extensions import TypeForm

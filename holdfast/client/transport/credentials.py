@@ -12,7 +12,7 @@ import grpc
 
 from holdfast.client.options import ClientOptions
 from holdfast.client.telemetry.metrics import client_metrics
-from holdfast.common.credential_files import Contents, check_token, read_credentials
+from holdfast.contexts.credential_files import Contents, check_token, read_credentials
 from holdfast.errors import ConfigurationError
 from holdfast.text.plain_text import plain
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from holdfast.client.transport.credentials import Credentials
 from holdfast.common.identities import ANONYMOUS
-from holdfast.common.target import CERTIFICATE_PORT, TOKEN_PORT
+from holdfast.contexts.target import CERTIFICATE_PORT, TOKEN_PORT
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
 from holdfast.text.plain_text import plain
 

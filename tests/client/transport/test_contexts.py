@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import holdfast
-from holdfast.common.contexts import MAX_CONTEXTS, ContextFile, Contexts, find
-from holdfast.common.local_addresses import LOCAL
-from holdfast.common.target import Target
+from holdfast.contexts.file import MAX_CONTEXTS, ContextFile, Contexts, find
+from holdfast.contexts.local_addresses import LOCAL
+from holdfast.contexts.target import Target
 from holdfast.errors import ConfigurationError, InvalidArgumentError
 
 PROD = Target(endpoints="prod:7453", ca="/prod/ca", cert="/prod/cert", key="/prod/key")

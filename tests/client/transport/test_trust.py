@@ -21,7 +21,7 @@ from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.trust import explain_refusal, is_about_trust
 from holdfast.common import tokens
-from holdfast.common.credential_files import read_credentials
+from holdfast.contexts.credential_files import read_credentials
 from holdfast.errors import (
     ConfigurationError,
     InvalidArgumentError,

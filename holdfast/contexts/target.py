@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from holdfast.common.local_addresses import LOCAL
+from holdfast.contexts.local_addresses import LOCAL
 
 #: By convention, a broker's TLS ports for tokens and for certificates are its plain port plus these numbers.
 TOKEN_PORT, CERTIFICATE_PORT = 2, 3

@@ -15,7 +15,7 @@ from typing import Any, Self
 from holdfast.common.flushing import flush_file
 from holdfast.common.ownership import inherit_owner
 from holdfast.common.portability import exclusive_lock, mode_allows
-from holdfast.common.target import Target
+from holdfast.contexts.target import Target
 from holdfast.errors import ConfigurationError, InvalidArgumentError
 
 MAX_CONTEXTS = 1_000

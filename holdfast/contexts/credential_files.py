@@ -100,7 +100,7 @@ def _check_pair(cert: bytes, cert_path: Path, key: bytes, key_path: Path) -> Non
     from cryptography.exceptions import UnsupportedAlgorithm  # noqa: PLC0415
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415
 
-    from holdfast.common.key_kinds import fault_of_key_kind  # noqa: PLC0415
+    from holdfast.certificates.key_kinds import fault_of_key_kind  # noqa: PLC0415
 
     try:
         own = x509.load_pem_x509_certificates(cert)[0]
