@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import holdfast
 from holdfast.cli.framework.options import find_target
 from holdfast.common.tasks import cancel
-from holdfast.contexts.target import CERTIFICATE_PORT
+from holdfast.contexts.target import CERTIFICATE_PORT, MAX_CONNECTIONS
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 T = TypeVar("T")
@@ -25,8 +25,6 @@ _REFUSED_SECONDS = 0.4
 #: The wait while an address is silent. It allows for a lost packet, which TCP sends again after a second.
 _SILENT_SECONDS = 2.5
 _AGAIN_SECONDS = 0.05
-#: An address that stays silent gets no more connections than this.
-_TRIES_AT_ONCE = 16
 #: If one address of a host name is silent for this long, the next one is tried in parallel.
 _NEXT_ADDRESS_SECONDS = 0.25
 #: The variable with the seconds that a script gives brokers to start.
@@ -92,7 +90,7 @@ async def _find_listener(addresses: list[str]) -> None:
         while loop.time() - began < max(_SILENT_SECONDS if tries else _REFUSED_SECONDS, wait):
             # Behind a load balancer, the next connection to an address may lead to another broker.
             for address in addresses:
-                if countOf(tries.values(), address) < _TRIES_AT_ONCE:
+                if countOf(tries.values(), address) < MAX_CONNECTIONS:
                     tries[loop.create_task(takes_connections(address))] = address
             with suppress(TimeoutError):
                 for answer in asyncio.as_completed(tries, timeout=_AGAIN_SECONDS):

@@ -14,13 +14,13 @@ from google.protobuf.message import Message
 
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.common.tasks import cancel
+from holdfast.contexts.target import MAX_CONNECTIONS
 from holdfast.v1.methods import Method
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
 
-#: If one of three brokers is dead, the chance that this many connections all lead to it is 1 in 40 million.
-_CONNECTIONS = 16
+
 _NEXT_CONNECTION_SECONDS = 0.15
 
 
@@ -42,7 +42,7 @@ async def first_call(
                     return call.result()
             # A broker that has accepted a connection is only slow, and must not get more calls.
             is_slow = any(used.reached for call, used in calls.items() if not call.done())
-            if not is_slow and len(calls) < _CONNECTIONS and (left := deadline - loop.time()) > 0:
+            if not is_slow and len(calls) < MAX_CONNECTIONS and (left := deadline - loop.time()) > 0:
                 twin = endpoint.twin()
                 calls[loop.create_task(twin.unary(method, request, left))] = twin
         return next(iter(calls)).result()
