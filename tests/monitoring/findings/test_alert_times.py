@@ -63,6 +63,7 @@ async def test_a_polled_group_is_silent_until_its_cron_job_stops(scene):
     assert firing["GroupWithoutMembers"][0] - stopped > 110 * 60
 
 
+@pytest.mark.release
 async def test_a_dead_relay_is_remembered_after_a_restart_of_the_broker(scene):
     bus = await scene.begin()
     await bus.report_outbox("outbox", "", 0)
@@ -75,6 +76,7 @@ async def test_a_dead_relay_is_remembered_after_a_restart_of_the_broker(scene):
     assert (await scene.firing())["RelayMissing"][-1] == cured
 
 
+@pytest.mark.release
 async def test_a_stopped_backup_is_remembered_after_a_restart_of_the_broker(scene):
     bus = await scene.begin()
     await bus.backup(scene.folder / "backups")
@@ -89,6 +91,7 @@ async def test_a_stopped_backup_is_remembered_after_a_restart_of_the_broker(scen
     assert (times[0] > 60, times[-1]) == (True, cured)
 
 
+@pytest.mark.release
 async def test_a_backup_tells_each_broker_that_runs(scene):
     await scene.begin(3)
     await scene.stop(await scene.follower())

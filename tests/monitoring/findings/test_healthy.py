@@ -154,7 +154,7 @@ SITUATIONS = [
 @needs_promtool
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.release(but=["a_long_job", "a_planned_retry", "a_paused_group"])
+@pytest.mark.release(but=["a_planned_retry"])
 @pytest.mark.not_with_secure("has brokers of its own")
 @pytest.mark.parametrize("situation", SITUATIONS, ids=lambda situation: situation.__name__)
 async def test_a_healthy_situation_is_silent(situation, tmp_path, monkeypatch):
