@@ -37,7 +37,6 @@ from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.log.group_rows import GroupRows
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.membership import rebalance
 from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -60,6 +59,7 @@ from holdfast.cluster.state import retry_rules
 from holdfast.cluster.state import settle as state_settle
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit
+from holdfast.common.offset_runs import Range
 from holdfast.storage import marks, retries, snapshot
 from holdfast.storage.port import Table, Writer
 from holdfast.storage.retries import RetryRow, State

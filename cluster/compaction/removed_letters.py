@@ -11,13 +11,13 @@ import xxhash
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.dead_letters.record_format import group_of
 from holdfast.cluster.delivery.dead_letters.redrive import KEEP_MS
-from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.cluster.log_cursor import LogCursor
 from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.offset_runs import Range, runs_of_ranges
 from holdfast.storage import acks, flow_keys, groups, partitions, rewrites, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -96,7 +96,7 @@ class RemovedLetters:
     def _transaction(self, ranges: list[Range]) -> bytes:
         op = log_pb2.Op()
         settle = op.transact.consume.add(group=self._group)
-        base, runs = runs_of(ranges)
+        base, runs = runs_of_ranges(ranges)
         settle.flows.add(topic_id=self._key[0], partition=self._key[1], base=base, runs=runs)
         op.transact.keep_ms = KEEP_MS
         op.transact.transaction_id = xxhash.xxh3_128_digest(settle.SerializeToString(deterministic=True))

@@ -12,9 +12,9 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
 from holdfast.cluster.state.missed import note_move
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.tallies import store_redeliveries
 from holdfast.common.feature_levels import REDELIVERIES, REDRIVES, RESTARTS
-from holdfast.common.redeliveries import Cause
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
 from holdfast.storage.groups import CommittedOffset

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from holdfast.cluster.ports import IN_USE
+from holdfast.common.backoff import doubled
 from holdfast.common.log_limit import LogLimit
 from holdfast.rpc.peer.links import Link
 from holdfast.rpc.peer.resolver import Address
@@ -125,4 +126,4 @@ class Peers:
         peer = self.known[node_id]
         least = 0.0 if self._node_id < node_id else _WAIT_SECONDS
         peer.dial_at = now + max(least, peer.dial_delay) * (0.75 + 0.5 * self._rng.random())
-        peer.dial_delay = min(max(_MAX_SECONDS, peer.dial_delay), peer.dial_delay * 2)
+        peer.dial_delay = doubled(peer.dial_delay, max(_MAX_SECONDS, peer.dial_delay))

@@ -13,8 +13,8 @@ from holdfast.cluster.delivery import events as delivery
 from holdfast.cluster.erasure.events import RecordsErased
 from holdfast.cluster.routing.events import RouteStepped
 from holdfast.cluster.state import events as state
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.timers import events as timers
-from holdfast.common.redeliveries import Cause
 from holdfast.rpc.node import events as rpc
 from holdfast.rpc.telemetry.prometheus import Histogram, Instruments
 

@@ -13,8 +13,8 @@ from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.chaos.sim.workers import Worker
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.common.offset_runs import Range
 from holdfast.storage import retries
 from holdfast.storage.port import Writer
 

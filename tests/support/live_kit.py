@@ -14,7 +14,6 @@ from holdfast.cluster.delivery.group.context import GroupContext, Token
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from, ranges_of, runs_of
 from holdfast.cluster.delivery.membership.hello import Hello, check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
@@ -24,6 +23,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.common.offset_runs import ranges_from, ranges_of, runs_of_ranges
 from holdfast.errors import HoldfastError, OutcomeUnknownError
 from holdfast.records import decode_batch, encode_batch
 from holdfast.storage import acks, bits, flow_keys, flows, groups, journal, members, partitions, retries
@@ -377,7 +377,7 @@ class Client:
         held = sorted(holding)
         for topic, partition in dict.fromkeys(place[:2] for place in held):
             at = [place[2] for place in held if place[:2] == (topic, partition)]
-            base, runs = runs_of(ranges_from(at))
+            base, runs = runs_of_ranges(ranges_from(at))
             start.holding.add(topic=topic, partition=partition, base=base, runs=runs)
         self.handed = {}
         self.slots, self.error, self.welcome = {}, None, None

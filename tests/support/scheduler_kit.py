@@ -12,7 +12,6 @@ from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.suspects import Search
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
-from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import FlowEvent
 from holdfast.cluster.delivery.partition.leases import Holder
@@ -25,6 +24,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.cluster.state.retry_rules import next_row
+from holdfast.common.offset_runs import Range, runs_of_ranges
 from holdfast.records import decode_batch, encode_batch
 from holdfast.storage import acks, bits, configuration, flow_keys, flows, groups, journal, partitions, retries
 from holdfast.storage.memory_store import MemoryStore
@@ -168,7 +168,7 @@ class Log:
             buries: records that are to die do; else there is no room for dead letters.
         """
         rows, settled = self.retries(op.partition), self.settled(op.partition)
-        base, runs = runs_of(op.ranges)
+        base, runs = runs_of_ranges(op.ranges)
         fence = self.fence(op.partition)
         flow = log_pb2.FlowSettle(topic_id=TOPIC, partition=op.partition, fence=fence, base=base, runs=runs)
         letters: list[bytes] = []

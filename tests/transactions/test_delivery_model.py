@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from holdfast.cluster.commands import check_op, encode_op
 from holdfast.cluster.delivery.group.claims import Claim
-from holdfast.cluster.delivery.log.offset_ranges import ranges_of
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,

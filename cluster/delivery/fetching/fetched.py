@@ -8,9 +8,9 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
-from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from, runs_of
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.common.offset_runs import Range, ranges_from, runs_of_ranges
 from holdfast.records import encode_batch
 from holdfast.storage.batch_rows import IndexRow
 
@@ -32,7 +32,7 @@ class Picked(NamedTuple):
 
     def runs(self) -> tuple[int, list[int]]:
         """Return the offsets as the message's ``base`` and ``runs``."""
-        return runs_of(ranges_from(self.offsets))
+        return runs_of_ranges(ranges_from(self.offsets))
 
 
 @dataclass(slots=True)

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.selection import Delivering, Selection
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.group_definition import Ordering
+from holdfast.common.offset_runs import Range
 from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader

@@ -7,12 +7,12 @@ from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.state import GroupState
-from holdfast.cluster.delivery.log.offset_ranges import count
 from holdfast.cluster.delivery.membership.join_queue import JoinQueue
 from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
-from holdfast.common.redeliveries import Cause
+from holdfast.cluster.state.redeliveries import Cause
+from holdfast.common.offset_runs import count
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
 from holdfast.storage.damage import DamagedRowError
 

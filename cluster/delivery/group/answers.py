@@ -6,7 +6,6 @@ from collections import Counter
 
 from holdfast.cluster.delivery.events import GroupRebalanced, OffsetsCommitted, RecordsCharged, RecordsDied
 from holdfast.cluster.delivery.group.admission import Admission
-from holdfast.cluster.delivery.group.backoff import Backoff
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
 from holdfast.cluster.delivery.group.loading import Loading
@@ -17,11 +16,12 @@ from holdfast.cluster.delivery.group.proposing import Proposing
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.log.group_rows import Restart
+from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.results import Completed
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.seek import notes_first_position
-from holdfast.common.redeliveries import Cause
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, StorageFullError, from_reason
 from holdfast.v1 import errors_pb2, log_pb2
 

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from itertools import islice
 
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
-from holdfast.cluster.delivery.log.offset_ranges import Range, count, ranges_from
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
+from holdfast.common.offset_runs import Range, count, ranges_from
 from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError

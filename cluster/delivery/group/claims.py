@@ -7,9 +7,9 @@ from collections.abc import Callable
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.settle_handler import SettleHandler
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from, runs_of
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder, Refused
+from holdfast.common.offset_runs import ranges_from, runs_of_ranges
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -111,7 +111,7 @@ def _name(claim: Claim, handler: SettleHandler) -> None:
         flow = partition.flow
         held = flow.leases.of(claim.holder)
         if held:
-            base, runs = runs_of((it.first, it.end) for it in held)
+            base, runs = runs_of_ranges((it.first, it.end) for it in held)
             claim.settle.flows.add(
                 topic_id=partition.key[0],
                 partition=partition.key[1],

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 
 from holdfast.cluster.delivery.fetching.record_filter import Failure, Verdict
 from holdfast.cluster.delivery.group.state import GroupState
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.state.group_view import stored
 from holdfast.common.feature_levels import TALLIES
+from holdfast.common.offset_runs import ranges_from
 from holdfast.conditions.failures import Failures
 from holdfast.storage import groups
 from holdfast.storage.port import Reader

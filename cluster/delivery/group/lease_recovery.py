@@ -14,11 +14,11 @@ from holdfast.cluster.delivery.group.blame import Suspects
 from holdfast.cluster.delivery.group.claim_order import keep_in_order
 from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.membership.hello import Held
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
+from holdfast.common.offset_runs import Range
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2

@@ -36,7 +36,6 @@ from holdfast.cluster.delivery.events import RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers
-from holdfast.cluster.delivery.group.backoff import Backoff
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.delivery.group.context import GroupContext, Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
@@ -53,6 +52,7 @@ from holdfast.cluster.delivery.group.transactions import Transactions
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import Semantics

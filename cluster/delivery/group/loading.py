@@ -24,8 +24,8 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.replay_view import find_replay
-from holdfast.common.redeliveries import Cause
 from holdfast.errors import (
     FencedError,
     HoldfastError,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition, Ordering, Semantics, to_message
+from holdfast.common.offset_runs import Range, runs_of_ranges
 from holdfast.v1 import bus_pb2
 
 _NOTES = {
@@ -33,7 +33,7 @@ def welcome(session: Session, definition: Definition, kept: Iterable[bus_pb2.Hol
 
 def holding(partition: GroupPartition, ranges: Iterable[Range]) -> bus_pb2.Holding:
     """Build the list of records that a returning member keeps in a partition."""
-    base, runs = runs_of(ranges)
+    base, runs = runs_of_ranges(ranges)
     return bus_pb2.Holding(topic=partition.flow.topic, partition=partition.key[1], base=base, runs=runs)
 
 

@@ -10,7 +10,6 @@ from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from
 from holdfast.cluster.delivery.partition.flow_events import Trimmed
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
@@ -18,10 +17,11 @@ from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import backoff_ms
 from holdfast.cluster.state.group_view import stored
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.retry_rules import EXPIRED, LOST, NACK, SUSPECTED
 from holdfast.common.feature_levels import REDELIVERIES
 from holdfast.common.missed import recent_loss_in_words
-from holdfast.common.redeliveries import Cause
+from holdfast.common.offset_runs import ranges_from
 from holdfast.errors import HoldfastError, LimitExceededError, StorageFullError
 from holdfast.storage import groups, partitions
 from holdfast.storage.damage import DamagedRowError

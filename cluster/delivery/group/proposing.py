@@ -6,7 +6,6 @@ import logging
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.group.admission import Admission
-from holdfast.cluster.delivery.group.backoff import Backoff
 from holdfast.cluster.delivery.group.context import Kind, Token
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
 from holdfast.cluster.delivery.group.loading import Loading
@@ -24,6 +23,7 @@ from holdfast.cluster.delivery.log.group_rows import (
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
+from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter, Settling
 from holdfast.cluster.group_definition import Definition, check, starting_at, to_message

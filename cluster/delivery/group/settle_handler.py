@@ -12,16 +12,16 @@ from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPart
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.state import GroupState
-from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_of
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Refused
 from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Semantics
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.results import error_message
 from holdfast.cluster.state.retry_view import Place
 from holdfast.common.feature_levels import TRACEBACKS
-from holdfast.common.redeliveries import Cause
+from holdfast.common.offset_runs import Range, ranges_of
 from holdfast.errors import (
     FailedPreconditionError,
     FencedError,

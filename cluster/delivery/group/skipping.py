@@ -20,13 +20,13 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.lookups import Lookups
-from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.names import live_group
 from holdfast.cluster.state.group_view import stored
 from holdfast.common import redrives
+from holdfast.common.offset_runs import Range, ranges_from
 from holdfast.conditions.budget import Budget
 from holdfast.storage import archive, groups, partitions, rewrites
 from holdfast.storage.batch_rows import ChunkRow, IndexRow

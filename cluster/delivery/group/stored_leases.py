@@ -13,10 +13,10 @@ from holdfast.cluster.delivery.group import lease_recovery
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.cuts import applied_history
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from
 from holdfast.cluster.delivery.membership.hello import Held, Hello
 from holdfast.cluster.delivery.membership.members import Seat
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.common.offset_runs import ranges_from
 from holdfast.v1 import log_pb2
 
 _US = 1_000_000

@@ -13,7 +13,7 @@ from itertools import islice, takewhile
 
 import msgspec
 
-from holdfast.common.joined_batches import SMALL_BYTES, can_join, join_batches, matches_checksum
+from holdfast.cluster.delivery.log.joined_batches import SMALL_BYTES, can_join, join_batches, matches_checksum
 from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError

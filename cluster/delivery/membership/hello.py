@@ -6,9 +6,9 @@ import re
 
 import msgspec
 
-from holdfast.cluster.delivery.log.offset_ranges import ranges_of
 from holdfast.cluster.group_definition import DAY_MS, MAX_TOPICS, Definition, check_filter, sources_of
 from holdfast.cluster.names import ReplayId, check_name, check_replay_name
+from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import InvalidArgumentError, LimitExceededError, ProtocolVersionError
 from holdfast.storage.members import MAX_MEMBER_BYTES, cut_name
 from holdfast.v1 import bus_pb2

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from holdfast.cluster.delivery.log.batch_cache import Columns, TenantColumn
 from holdfast.cluster.delivery.log.keys import NOBODY, PartitionKey, tenant_of_queue
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Find, Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.key_queues import CountedKeyQueues
@@ -24,6 +23,7 @@ from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.delivery.partition.tenant_queues import Tenant, TenantQueues
 from holdfast.cluster.group_definition import Definition, Ordering
+from holdfast.common.offset_runs import Range
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.retries import State

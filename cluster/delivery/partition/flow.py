@@ -12,12 +12,12 @@ from itertools import islice
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, Refused, in_delivery_order, missing
 from holdfast.cluster.delivery.partition.outcomes import Charged, Nacked, Outcome, expired
 from holdfast.cluster.delivery.partition.retrying import Retry
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
+from holdfast.common.offset_runs import Range
 from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2

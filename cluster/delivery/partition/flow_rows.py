@@ -19,7 +19,6 @@ from collections.abc import Collection, Iterable, Sequence
 
 from holdfast.cluster.delivery.log.group_rows import Restart
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.leases import Holder, Leases
 from holdfast.cluster.delivery.partition.outcomes import Charged
@@ -27,6 +26,7 @@ from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.cluster.delivery.partition.unstored_acks import UnstoredAcks
 from holdfast.cluster.group_definition import Definition
+from holdfast.common.offset_runs import Range
 from holdfast.storage.retries import RetryRow, State
 
 _NO_STOP = 1 << 63

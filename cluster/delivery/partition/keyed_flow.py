@@ -8,12 +8,12 @@ from itertools import repeat
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.key_queues import KeyQueues
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RecordLeases
 from holdfast.cluster.delivery.partition.outcomes import Outcome
 from holdfast.cluster.group_definition import Definition
+from holdfast.common.offset_runs import Range, ranges_from
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 

@@ -15,11 +15,11 @@ from itertools import islice
 from typing import NamedTuple, Protocol
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range, count
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.cluster.delivery.partition.load import Load
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
+from holdfast.common.offset_runs import Range, count
 from holdfast.errors import HoldfastError
 
 _NO_OFFSET = 1 << 63

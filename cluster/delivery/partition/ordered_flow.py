@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RunLeases
@@ -13,6 +12,7 @@ from holdfast.cluster.delivery.partition.outcomes import Nacked, Run, Single
 from holdfast.cluster.delivery.partition.retrying import Retry
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.cluster.group_definition import Definition
+from holdfast.common.offset_runs import Range
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.leases import Refused
+from holdfast.common.offset_runs import Range
 from holdfast.errors import LeaseExpiredError
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_of
+from holdfast.common.offset_runs import Range, ranges_of
 from holdfast.storage.bits import CHUNK_BITS, CHUNK_BYTES, FULL, span, trailing_ones, trailing_zeros, unpack
 
 
@@ -37,7 +37,7 @@ class Settled:
         """Settle ``OffsetRuns``, and return how many offsets were new; call ``advance`` afterwards.
 
         Raises:
-            InvalidArgumentError: see ``offset_ranges.ranges_of``.
+            InvalidArgumentError: see ``offset_runs.ranges_of``.
         """
         return sum(self.add_range(first, end) for first, end in ranges_of(base, runs))
 

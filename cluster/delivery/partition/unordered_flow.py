@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import deque
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RunLeases
 from holdfast.cluster.delivery.partition.outcomes import Run
 from holdfast.cluster.group_definition import Definition
+from holdfast.common.offset_runs import Range
 
 
 class UnorderedFlow(Flow):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
+from holdfast.common.offset_runs import Range, runs_of_ranges
 from holdfast.errors import HoldfastError
 from holdfast.storage import bits
 from holdfast.storage.flows import MAX_LOST_RANGES
@@ -161,7 +161,7 @@ class Portion:
         if self.lost:
             flow.lost_below = self.lost[-1]
             flow.lost.extend(self.lost[: 2 * MAX_LOST_RANGES])
-        base, runs = runs_of(self.ranges())
+        base, runs = runs_of_ranges(self.ranges())
         if runs:
             flow.base = base
             flow.runs.extend(runs)

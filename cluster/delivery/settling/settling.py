@@ -21,6 +21,7 @@ from typing import NamedTuple
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.settling.backoff import FIRST_PAUSE, LONGEST_PAUSE, Backoff
 from holdfast.cluster.delivery.settling.pending import Charge, Portion, Receipt
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.budget import UnfinishedError
@@ -40,9 +41,6 @@ SPACING = 10
 #: The acks of fewer records than this wait longer. More would show as lag, and a crash would repeat them.
 FEW_RECORDS, LONG_SPACING = 256, 50
 
-#: The pause after a failure starts at the first value and doubles up to the second, in seconds.
-FIRST_PAUSE = 0.02
-LONGEST_PAUSE = 1.0
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
 _FETCH_PAUSE = 0.05
 #: Counts of redeliveries go with the next operation, or get their own after this many seconds.
@@ -116,7 +114,7 @@ class Settling:
         self._may_wait = False  # If true, no caller waits for the queued changes.
         self._records = 0  # This many records were settled since the last operation.
         self._spaced_until = self._long_spaced_until = 0.0
-        self._pause = FIRST_PAUSE
+        self._backoff = Backoff()
         self._not_before = 0.0
         self._no_room_until = 0.0
         self._no_charges_until = 0.0
@@ -413,7 +411,7 @@ class Settling:
     def settled(self) -> Settlement:
         """Complete the operation in flight, which was applied: release its receipts, and return it."""
         it = self._end()
-        self._pause = FIRST_PAUSE
+        self._backoff.reset()
         for portion in it.portions.values():
             portion.end()
         for charge in it.charges:
@@ -429,13 +427,13 @@ class Settling:
         it = self._end()
         self.redeliveries += it.redeliveries
         self._want_again(it.portions, it.charges, it.began)
+        until = self._backoff.begin(now)
         if no_room and it.has_letters:
-            self._no_room_until = now + self._pause
+            self._no_room_until = until
         elif no_room and it.charges:
             self._no_charges_until = now + LONGEST_PAUSE
         else:
-            self._not_before = now + self._pause
-        self._pause = min(self._pause * 2, LONGEST_PAUSE)
+            self._not_before = until
 
     def reconcile(self, row: RowOf) -> None:
         """Resolve an unknown outcome from the rows: queue again its offsets, and charges not applied."""

@@ -18,7 +18,7 @@ from holdfast.backup_format.objects import ObjectWriter, unlist_damaged
 from holdfast.backup_format.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.common.runs import runs_of
+from holdfast.common.offset_runs import ranges_from
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
 from holdfast.file_stores.port import Target
 from holdfast.v1 import cluster_pb2, monitoring_pb2
@@ -134,7 +134,8 @@ class Taking:
             # The log is copied again from the first lost entry on, as far as the brokers still have it.
             after = min(after, min(lost) - 1)
             marks = [mark for mark in marks if mark.index <= after]
-        runs = [cluster_pb2.ObjectNumbers.Run(first=low, last=high) for low, high in runs_of(catalog.objects)]
+        ranges = ranges_from(sorted(catalog.objects))
+        runs = [cluster_pb2.ObjectNumbers.Run(first=first, last=end - 1) for first, end in ranges]
         return cluster_pb2.BackupRequest(
             objects=cluster_pb2.ObjectNumbers(runs=runs),
             erasures_after=catalog.erasures_copied(),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.client.consuming.ranges import RangeSet
+from holdfast.common.offset_runs import Range, RangeSet
 
 
 class PartitionAcks:
@@ -32,12 +32,12 @@ class PartitionAcks:
         self.pending.clear()
         self.acked.drop_below(start)
 
-    def deliver(self, first: int, last: int) -> list[tuple[int, int]]:
+    def deliver(self, first: int, end: int) -> list[Range]:
         """Note a delivery, and return its ranges that are already acknowledged and must be skipped."""
-        self.delivered.add_range(first, last)
+        self.delivered.add_range(first, end)
         if not self.acked:
             return []
-        again = self.acked.overlap(first, last)
+        again = self.acked.overlap(first, end)
         for low, high in again:
             self.pending.add_range(low, high)
         return again
@@ -63,8 +63,8 @@ class PartitionAcks:
         Offsets that were never delivered (retention removed them) hold nothing up.
         """
         reached = self.committed
-        for first, last in self.acked:
-            if first > reached and self.delivered.overlap(reached, first - 1):
+        for first, end in self.acked:
+            if first > reached and self.delivered.overlap(reached, first):
                 break
-            reached = max(reached, last + 1)
+            reached = max(reached, end)
         return reached

@@ -92,8 +92,8 @@ class _Call:
         ranges = []
         for (topic, number), partition in self._memory.partitions.items():
             ranges += [
-                bus_pb2.AckRange(topic=topic, partition=number, first_offset=first, last_offset=last)
-                for first, last in partition.pending
+                bus_pb2.AckRange(topic=topic, partition=number, first_offset=first, last_offset=end - 1)
+                for first, end in partition.pending
             ]
             partition.pending.clear()
         if ranges:
@@ -166,15 +166,14 @@ class _Call:
             partition = self._memory.partitions.get((stored.topic, stored.partition))
             if partition is None:
                 continue  # The partition was taken from this member meanwhile.
-            at = stored.first_offset
-            known = partition.deliver(stored.first_offset, stored.last_offset)
-            for first, last in [*known, (stored.last_offset + 1, stored.last_offset)]:
+            at, stop = stored.first_offset, stored.last_offset + 1
+            for first, end in [*partition.deliver(at, stop), (stop, stop)]:
                 if at < first:
                     part = found.batches.add()
                     part.CopyFrom(stored)
                     part.first_offset, part.last_offset = at, first - 1
-                at = last + 1
-                again += last - first + 1
+                at = end
+                again += end - first
         if again:
             await self._send_acks()
             await self._call.write(bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=again)))

@@ -7,7 +7,7 @@ import hashlib
 from bisect import bisect_right
 from collections.abc import AsyncGenerator
 
-from holdfast.common.runs import runs_of
+from holdfast.common.offset_runs import ranges_from
 from holdfast.errors import FailedPreconditionError, StorageError, UnavailableError
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.runtime.node import Node
@@ -23,8 +23,8 @@ _WAIT_S = 10.0
 def list_objects(r: Reader, end: cluster_pb2.BackupEnd) -> list[ObjectRow]:
     """List the uploaded objects of a state, and note in ``end`` which of them the state needs."""
     rows = list(archive.scan_objects(r))
-    for first, last in runs_of(row.number for row in rows if row.used):
-        end.objects.runs.add(first=first, last=last)
+    for first, stop in ranges_from(sorted(row.number for row in rows if row.used)):
+        end.objects.runs.add(first=first, last=stop - 1)
     end.next_object = next((row.number for row in rows if row.is_open), archive.next_number(r))
     return [row for row in rows if row.size]
 

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import runs_of
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.codec.wire_format import varint
+from holdfast.common.offset_runs import runs_of_ranges
 from holdfast.records import decode_batch
 from holdfast.rpc.services.consume.decoding import add_records
 from holdfast.storage import bits
@@ -112,7 +112,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
 def _add_as_sparse(delivery: bus_pb2.Delivery, slot: int, slices: list[Slice]) -> None:
     """Add whole slices as sparse batches, from which released clients read each record's append time."""
     for item in slices:
-        base, runs = runs_of([(item.first, item.last + 1)])
+        base, runs = runs_of_ranges([(item.first, item.last + 1)])
         delivery.sparse.add(
             slot=slot,
             base=base,

@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.dead_letters.redrive import (
 )
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.state.schemas import is_schema_change
+from holdfast.common.backoff import doubled
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -269,7 +270,7 @@ class Steps:
             else:
                 return uncertain or not result.transact.repeated_call
             await self._time.sleep(pause)
-            pause = min(pause * 2, longest)
+            pause = doubled(pause, longest)
 
 
 def cut(found: Sequence[Found], max_records: int, max_bytes: int) -> list[list[Found]]:

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.client.consuming.acks import PartitionAcks
-from holdfast.client.consuming.ranges import RangeSet
+from holdfast.common.offset_runs import RangeSet
 
 SMALL = st.integers(0, 40)
 
@@ -21,25 +21,25 @@ def test_range_set_is_a_set(steps: list[tuple[str, int, int]], first: int, last:
             assert ranges.add(a) == (a not in model)
             model.add(a)
         elif kind == "range":
-            low, high = min(a, b), max(a, b)
+            low, high = min(a, b), max(a, b) + 1
             ranges.add_range(low, high)
-            model.update(range(low, high + 1))
+            model.update(range(low, high))
         else:
             ranges.drop_below(a)
             model = {offset for offset in model if offset >= a}
-    assert [n for low, high in ranges for n in range(low, high + 1)] == sorted(model)
+    assert [n for low, high in ranges for n in range(low, high)] == sorted(model)
     assert bool(ranges) == bool(model)
     pairs = list(ranges)
-    assert all(one[1] + 1 < two[0] for one, two in pairwise(pairs))
-    found = [n for low, high in ranges.overlap(first, last) for n in range(low, high + 1)]
+    assert all(one[1] < two[0] for one, two in pairwise(pairs))
+    found = [n for low, high in ranges.overlap(first, last + 1) for n in range(low, high)]
     assert found == sorted(n for n in model if first <= n <= last)
     assert all((n in ranges) == (n in model) for n in range(42))
 
 
 def test_offsets_that_retention_removed_hold_nothing_up() -> None:
     acks = PartitionAcks(0)
-    acks.deliver(5, 9)
-    acks.deliver(20, 24)
+    acks.deliver(5, 10)
+    acks.deliver(20, 25)
     for offset in (5, 6, 7, 8, 9):
         assert acks.ack(offset)
     assert acks.goal() == 10
@@ -52,13 +52,13 @@ def test_offsets_that_retention_removed_hold_nothing_up() -> None:
 
 def test_acks_from_before_a_disconnect_are_resent_and_their_records_skipped() -> None:
     acks = PartitionAcks(0)
-    acks.deliver(0, 9)
+    acks.deliver(0, 10)
     for offset in (2, 3, 7):
         acks.ack(offset)
     acks.restart(0)
     assert not acks.pending
     assert not acks.ack(4)  # of the connection before: told when it is delivered again
-    assert acks.deliver(0, 4) == [(2, 4)]
-    assert list(acks.pending) == [(2, 4)]
+    assert acks.deliver(0, 5) == [(2, 5)]
+    assert list(acks.pending) == [(2, 5)]
     assert acks.ack(0)
     assert not acks.ack(0)

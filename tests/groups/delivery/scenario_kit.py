@@ -39,7 +39,7 @@ from typing import Any
 from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.retry import Retry
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.log.offset_ranges import ranges_of
+from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import HoldfastError
 from holdfast.storage import partitions
 from holdfast.storage.retries import RetryRow, State

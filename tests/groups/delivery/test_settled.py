@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from, ranges_of, runs_of
 from holdfast.cluster.delivery.partition.leases import (
     Ages,
     Holder,
@@ -18,6 +17,7 @@ from holdfast.cluster.delivery.partition.leases import (
     in_delivery_order,
 )
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.common.offset_runs import ranges_from, ranges_of, runs_of_ranges
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import bits
 
@@ -106,14 +106,14 @@ def test_a_window_without_gaps_holds_no_bits() -> None:
 @given(st.sets(st.integers(0, 60)), st.integers(0, 5))
 def test_offsets_round_trip_through_runs(offsets: set[int], split: int) -> None:
     ranges = ranges_from(sorted(offsets))
-    base, runs = runs_of(ranges)
+    base, runs = runs_of_ranges(ranges)
     assert ranges_of(base, runs) == ranges
     window = Settled()
     assert window.add(base, runs) == len(offsets)
     assert base == min(offsets, default=0)
     assert all(runs[i] for i in range(2, len(runs), 2)), "neighbours are one run"
     touching = [(first, end) for first, end in ranges for first, end in _pieces(first, end, split)]
-    assert runs_of(touching) == (base, runs)
+    assert runs_of_ranges(touching) == (base, runs)
 
 
 def _pieces(first: int, end: int, at: int) -> list[tuple[int, int]]:

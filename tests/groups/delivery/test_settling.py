@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.offset_ranges import ranges_of
 from holdfast.cluster.delivery.settling.pending import Charge, Portion, Receipt
 from holdfast.cluster.delivery.settling.settling import (
     ENOUGH_CHARGES,
@@ -25,6 +24,7 @@ from holdfast.cluster.delivery.settling.settling import (
     Settling,
 )
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import FencedError, UnknownTopicError
 from holdfast.storage.bits import chunks_of
 from holdfast.v1 import log_pb2

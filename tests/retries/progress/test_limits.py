@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.log.offset_ranges import ranges_from, runs_of
+from holdfast.common.offset_runs import ranges_from, runs_of_ranges
 from holdfast.records import encode_batch
 from holdfast.rpc.services.monitoring.scans import Scan, scan_groups
 from holdfast.v1 import bus_pb2, log_pb2
@@ -37,7 +37,7 @@ def pass_records(member: Client, records: int, key: bytes = b"") -> int:
             ranges = [(it.first, it.last + 1) for _, slices in fetched.whole for it in slices]
             ranges += [each for part in fetched.sparse for each in ranges_from(part.offsets)]
             if ranges:
-                base, runs = runs_of(ranges)
+                base, runs = runs_of_ranges(ranges)
                 member.settle(acks=[bus_pb2.OffsetRuns(slot=member.slot("t", 0), base=base, runs=runs)])
             passed += fetched.records
         world.settle_down()

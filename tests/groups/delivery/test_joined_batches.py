@@ -9,11 +9,11 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.joined_batches import can_join, join_batches
 from holdfast.cluster.delivery.log.merging import MergedLog, Span
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import MAX_JOINED_BYTES, MAX_JOINED_RECORDS
 from holdfast.cluster.routing.router import Router
-from holdfast.common.joined_batches import can_join, join_batches
 from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError

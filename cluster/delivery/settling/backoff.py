@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.settling.settling import FIRST_PAUSE, LONGEST_PAUSE
+from holdfast.common.backoff import doubled
+
+#: The pause after a failure starts at the first value and doubles up to the second, in seconds.
+FIRST_PAUSE = 0.02
+LONGEST_PAUSE = 1.0
 
 
 class Backoff:
@@ -16,9 +20,11 @@ class Backoff:
         self.until: float | None = None
         self._next = FIRST_PAUSE
 
-    def begin(self, now: float) -> None:
+    def begin(self, now: float) -> float:
+        """Begin a pause, and return the time at which it ends."""
         self.until = now + self._next
-        self._next = min(2 * self._next, LONGEST_PAUSE)
+        self._next = doubled(self._next, LONGEST_PAUSE)
+        return self.until
 
     def tick(self, now: float) -> None:
         """End the pause if its time is over."""
