@@ -24,41 +24,39 @@ _NUMBERS = frozenset((0x08, 0x10, 0x18))
 
 
 def append_parts(frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> list[bytes]:
-    """Encode an append's frame in parts, inserting the ``commands`` that its entries lack."""
+    """Encode an append's frame in parts, inserting the ``commands`` that its entries lack.
+
+    Protobuf writes fields in the order of their numbers. This function names only the fields before a
+    command, whose numbers are all taken, and copies the rest from protobuf's bytes. So it omits no new field.
+    """
     append = frame.append
-    heads: list[bytes] = []
-    size = 0
+    pieces: list[tuple[bytes, bytes, bytes]] = []
+    size = bare_size = 0
     for entry, command in zip(append.entries, commands, strict=True):
+        bare = entry.SerializeToString()
         before = peer_pb2.LogEntry(index=entry.index, term=entry.term).SerializeToString()
+        after = bare[len(before) :]
         if command:
             before += b"\x1a" + varint(len(command))
-        after = peer_pb2.LogEntry(kind=entry.kind).SerializeToString()
-        length = varint(len(before) + len(command) + len(after))
-        heads += (b"\x22" + length + before, after)
-        size += len(heads[-2]) + len(command) + len(after)
+        before = b"\x22" + varint(len(before) + len(command) + len(after)) + before
+        pieces.append((before, command, after))
+        size += len(before) + len(command) + len(after)
+        bare_size += 1 + len(varint(len(bare))) + len(bare)
     first = peer_pb2.AppendEntries(
         prev_index=append.prev_index, prev_term=append.prev_term, commit_index=append.commit_index
     ).SerializeToString()
-    last = peer_pb2.AppendEntries(
-        round=append.round,
-        pause_ms=append.pause_ms,
-        standby_index=append.standby_index,
-        quorum_full=append.quorum_full,
-        absent=append.absent,
-    ).SerializeToString()
     start = peer_pb2.PeerFrame(term=frame.term, boot_id=frame.boot_id).SerializeToString()
+    whole = frame.SerializeToString()
+    append_size, append_at = read_varint(whole, len(start) + 1)
     parts: list[bytes] = []
-    between = [start, b"\x22", varint(len(first) + size + len(last)), first]
-    for place, command in enumerate(commands):
-        between.append(heads[2 * place])
+    between = [start, b"\x22", varint(append_size - bare_size + size), first]
+    for before, command, after in pieces:
         if len(command) >= _PART_BYTES:
-            parts += (b"".join(between), command)
-            between = []
+            parts += (b"".join((*between, before)), command)
+            between = [after]
         else:
-            between.append(command)
-        between.append(heads[2 * place + 1])
-    end = peer_pb2.PeerFrame(leaderships=frame.leaderships).SerializeToString()
-    parts.append(b"".join((*between, last, end)))
+            between += (before, command, after)
+    parts.append(b"".join((*between, whole[append_at + len(first) + bare_size :])))
     return [part for part in parts if part]
 
 
