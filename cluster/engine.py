@@ -257,7 +257,7 @@ class Engine:
         """
         if self._stopping or self.failed is not None:
             raise UnavailableError("the broker is stopping; use another one")
-        self.core.repair.tell(damage, token, deadline, needed=needed)
+        self.core.repair.report(damage, token, deadline, needed=needed)
         if self._idle:
             self._transport.wake()
 
@@ -437,9 +437,9 @@ class Engine:
         for event in arrived:
             core.on_event(event, began)
         self._frames += len(arrived)
-        if arrived and not core.stirred and self.next_wakeup(began) > began:
+        if arrived and not core.needs_tick and self.next_wakeup(began) > began:
             return  # Nothing needs a tick, for example after an ack for an entry that is already committed.
-        core.stirred = False
+        core.needs_tick = False
         requests.sweep(began)
         store, journal, settings = self._store, core.journal, self._settings
         flushed = False

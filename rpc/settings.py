@@ -514,8 +514,8 @@ def _nearest(name: str, known: Iterable[str]) -> str | None:
 
 def _readable(error: msgspec.ValidationError) -> str:
     # "Expected `int`, got `str` - at `$.limits.max_headers`"
-    text, _, place = str(error).partition(" - at `$.")
-    return f"{place.rstrip('`')}: {text}" if place else text
+    text, _, path = str(error).partition(" - at `$.")
+    return f"{path.rstrip('`')}: {text}" if path else text
 
 
 def _check(settings: Settings) -> None:

@@ -16,7 +16,7 @@ from holdfast.storage.port import Reader, Table, Writer
 _KEY = struct.Struct(">IQQ")
 _TOPIC = struct.Struct(">I")
 _NAME_LENGTH = struct.Struct(">H")
-_PLACE = struct.Struct(">QQI")
+_LOCATOR = struct.Struct(">QQI")
 _SUMMARY = struct.Struct(">QQQQ")
 _NUMBER = struct.Struct(">Q")
 _SUMMARY_PREFIX = b"delayed"
@@ -26,7 +26,7 @@ _LAST_NUMBER = b"last delayed"
 ALL_TOPICS = 0
 
 
-class Place(NamedTuple):
+class Locator(NamedTuple):
     """Locates a delayed record. ``number`` rises with each record, and orders those with equal due times."""
 
     due_us: int
@@ -50,10 +50,10 @@ class Totals(NamedTuple):
     size: int
 
 
-def find(r: Reader, topic_id: int, name: str) -> Place | None:
+def find(r: Reader, topic_id: int, name: str) -> Locator | None:
     """Return the place of the record that waits under a name, or None."""
     value = r.get(Table.DELAYED_NAMES, _name_key(topic_id, name))
-    return None if value is None else Place(*_PLACE.unpack(value))
+    return None if value is None else Locator(*_LOCATOR.unpack(value))
 
 
 def scan(r: Reader, topic_id: int, after: tuple[int, int] = (0, 0)) -> Iterator[DelayedRow]:
@@ -106,12 +106,12 @@ class Edit:
         encoded = name.encode()
         value = b"".join((_NAME_LENGTH.pack(len(encoded)), encoded, record))
         self._w.put(Table.DELAYED, _KEY.pack(topic_id, due_us, self._number), value)
-        place = _PLACE.pack(due_us, self._number, len(record))
+        place = _LOCATOR.pack(due_us, self._number, len(record))
         self._w.put(Table.DELAYED_NAMES, _name_key(topic_id, name), place)
         self._records[topic_id] += 1
         self._sizes[topic_id] += len(record)
 
-    def remove(self, topic_id: int, name: str, place: Place) -> None:
+    def remove(self, topic_id: int, name: str, place: Locator) -> None:
         """Delete a record at the place that ``find`` returned."""
         self._w.delete(Table.DELAYED, _KEY.pack(topic_id, place.due_us, place.number))
         self._w.delete(Table.DELAYED_NAMES, _name_key(topic_id, name))

@@ -251,13 +251,13 @@ class WriteAhead:
             raise StorageError(f"cannot read {self._path}: {error}") from error
         at = number = 0
         while (record := _record_at(data, at)) is not None:
-            found, place, body, end = record
+            found, found_number, body, end = record
             if found > epoch:
                 raise StorageError(
                     f"{self._path} follows commit {found}, and the last one in the store "
                     f"is {epoch}: the disk has lost a commit; {START_OVER}"
                 )
-            if (found, place) != (epoch, number):
+            if (found, found_number) != (epoch, number):
                 return
             for change in _changes(data, body, end, release):
                 _, table, key, value = change
@@ -287,8 +287,8 @@ def _is_whole(path: Path) -> bool:
 def _was_begun(data: bytes, at: int, epoch: int, number: int) -> bool:
     """Tell whether the expected record's header lies at ``at``, even if one of its fields is damaged."""
     head = data[at + _CRC.size : at + _HEADER].ljust(_HEAD.size, b"\0")
-    magic, _, found, place = _HEAD.unpack(head)
-    return any(head) and (magic == _MAGIC) + (found == epoch) + (place == number) > 1
+    magic, _, found, found_number = _HEAD.unpack(head)
+    return any(head) and (magic == _MAGIC) + (found == epoch) + (found_number == number) > 1
 
 
 def _record_at(data: bytes, at: int) -> tuple[int, int, int, int] | None:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from holdfast.chaos.checker.history import Keyed, Outcome
 from holdfast.chaos.checker.promises import Findings
-from holdfast.chaos.checker.view import Place, View
+from holdfast.chaos.checker.view import PartitionId, View
 
 #: Topic and idempotency key.
 _Key = tuple[str, str]
@@ -56,7 +56,7 @@ def _copies(view: View) -> dict[_Key, list[_Copy]]:
     return found
 
 
-def _times(view: View, place: Place) -> list[tuple[int, int]]:
+def _times(view: View, place: PartitionId) -> list[tuple[int, int]]:
     """First offset and append time of each batch."""
     held = view.replicas.get(place, [])
     return max((replica.appended for replica in held), key=len, default=[])

@@ -8,7 +8,7 @@ from itertools import chain
 
 from holdfast.chaos.checker.history import Committed, Outcome, Read
 from holdfast.chaos.checker.promises import Findings
-from holdfast.chaos.checker.view import Log, Place, View
+from holdfast.chaos.checker.view import Log, PartitionId, View
 
 
 class Floor:
@@ -31,7 +31,7 @@ class Floor:
 
 def check(view: View, findings: Findings) -> None:
     """Replays against the logs, acknowledgements and each other; reads of group offsets too."""
-    ends: dict[Place, list[tuple[float, int]]] = {}
+    ends: dict[PartitionId, list[tuple[float, int]]] = {}
     for publish in chain(view.publishes, view.transacted.values()):
         if publish.outcome is Outcome.OK and publish.partition is not None and publish.offset is not None:
             done = publish.ended if publish.ended is not None else math.inf
@@ -43,7 +43,7 @@ def check(view: View, findings: Findings) -> None:
 
 
 def _partition(
-    view: View, place: Place, reads: list[Read], known: list[tuple[float, int]], findings: Findings
+    view: View, place: PartitionId, reads: list[Read], known: list[tuple[float, int]], findings: Findings
 ) -> None:
     # Once a topic has been deleted it may be another one: each read by itself, then.
     cut = view.cut.get(place[0], math.inf)

@@ -8,7 +8,7 @@ from itertools import chain
 
 from holdfast.chaos.checker.history import Keyed, Outcome, Publish
 from holdfast.chaos.checker.promises import Findings
-from holdfast.chaos.checker.view import Log, Place, View
+from holdfast.chaos.checker.view import Log, PartitionId, View
 
 _Spots = dict[str, tuple[str, int, int]]
 
@@ -29,9 +29,9 @@ def check(view: View, findings: Findings) -> None:
     _real_time(view, findings)
 
 
-def _trimmed(view: View) -> dict[Place, list[Publish]]:
+def _trimmed(view: View) -> dict[PartitionId, list[Publish]]:
     """What was acknowledged in each partition below its start, by offset: it was there, and in order."""
-    found: dict[Place, list[Publish]] = {}
+    found: dict[PartitionId, list[Publish]] = {}
     for publish in view.publishes:
         if publish.outcome is not Outcome.OK or publish.partition is None or publish.offset is None:
             continue
@@ -46,7 +46,7 @@ def _trimmed(view: View) -> dict[Place, list[Publish]]:
 
 
 def _walk(
-    view: View, place: Place, log: Log, before: list[Publish], spots: _Spots, findings: Findings
+    view: View, place: PartitionId, log: Log, before: list[Publish], spots: _Spots, findings: Findings
 ) -> None:
     topic, partition = place
     last: dict[str, int] = {}
@@ -116,7 +116,7 @@ def _fixed_partitions(view: View) -> set[str]:
 
 def _keys(
     view: View,
-    place: Place,
+    place: PartitionId,
     log: Log,
     before: list[Publish],
     keys: dict[tuple[str, str], tuple[int, str]],
@@ -183,8 +183,8 @@ def _acked(view: View, spots: _Spots, findings: Findings) -> None:
 
 def _real_time(view: View, findings: Findings) -> None:
     """Append order agrees with the clock: who starts after another's ack comes to lie behind it."""
-    acked: dict[Place, dict[int, float]] = {place: {} for place in view.logs}
-    starts: dict[Place, dict[int, tuple[float, str]]] = {place: {} for place in view.logs}
+    acked: dict[PartitionId, dict[int, float]] = {place: {} for place in view.logs}
+    starts: dict[PartitionId, dict[int, tuple[float, str]]] = {place: {} for place in view.logs}
     for publish in chain(view.publishes, view.transacted.values()):
         if publish.outcome is Outcome.OK and publish.partition is not None and publish.offset is not None:
             place = (publish.topic, publish.partition)

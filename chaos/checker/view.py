@@ -29,7 +29,7 @@ from holdfast.chaos.checker.transacted import Transaction, merge
 
 _E = TypeVar("_E", bound=Event)
 
-Place = tuple[str, int]  # topic, partition
+PartitionId = tuple[str, int]  # topic, partition
 GroupEvent = Assigned | Delivered | Acked | Committed
 
 
@@ -113,10 +113,10 @@ class View:
     def __init__(self, history: History) -> None:
         self.publishes: list[Publish] = []
         self.keyed: list[Keyed] = []
-        self.reads: dict[Place, list[Read]] = defaultdict(list)
+        self.reads: dict[PartitionId, list[Read]] = defaultdict(list)
         self.groups: dict[tuple[str, str, int], list[GroupEvent]] = defaultdict(list)
         self.offset_reads: dict[tuple[str, str, int], list[OffsetRead]] = defaultdict(list)
-        self.replicas: dict[Place, list[Replica]] = defaultdict(list)
+        self.replicas: dict[PartitionId, list[Replica]] = defaultdict(list)
         self.changes: list[TopicChange] = []
         self.leaders: list[Leader] = []
         self._others: dict[type, list[Event]] = defaultdict(list)
@@ -166,7 +166,7 @@ class View:
             c.topic for c in defined if not c.keeps_all
         }
         # The replica with most records stands for the partition; `replicas` says where others differ.
-        self.logs: dict[Place, Log] = {
+        self.logs: dict[PartitionId, Log] = {
             place: Log(max(held, key=lambda replica: len(replica.records)))
             for place, held in self.replicas.items()
         }
@@ -175,7 +175,7 @@ class View:
         """The events of delivery of one kind, in the order noted."""
         return cast("list[_E]", self._others.get(kind, []))
 
-    def log(self, place: Place) -> Log:
+    def log(self, place: PartitionId) -> Log:
         """The log of a partition; one that knows nothing where no replica was shown."""
         found = self.logs.get(place)
         if found is None:

@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from holdfast.chaos.net.filters import Filters
-from holdfast.chaos.net.port import CLIENTS, Place, members
+from holdfast.chaos.net.port import CLIENTS, Launch, members
 from holdfast.chaos.net.shaping import Shaping
 from holdfast.chaos.net.shell import NetError, NotHereError, run
 
@@ -81,8 +81,8 @@ class NamespaceNet:
             node: (f"{self._addresses[node]}:{_CLIENT_PORT}", f"{self._addresses[node]}:{_PEER_PORT}")
             for node in nodes
         }
-        self.places: Mapping[str, Place] = {
-            node: Place(
+        self.places: Mapping[str, Launch] = {
+            node: Launch(
                 prefix=tuple(self._inside(node)),
                 endpoint=client,
                 env={

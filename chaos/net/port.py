@@ -11,7 +11,7 @@ CLIENTS = "clients"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Launch:
     """How one broker is started so that its traffic passes through the network.
 
     Attributes:
@@ -72,7 +72,7 @@ class Net(Protocol):
 class PlacedNet(Net, Protocol):
     """A network that brokers of this machine are started in."""
 
-    places: Mapping[str, Place]
+    places: Mapping[str, Launch]
 
 
 def members(addresses: Mapping[str, tuple[str, str]]) -> str:

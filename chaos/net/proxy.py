@@ -14,7 +14,7 @@ import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
 
-from holdfast.chaos.net.port import CLIENTS, Place, members, pairs
+from holdfast.chaos.net.port import CLIENTS, Launch, members, pairs
 from holdfast.chaos.net.relay import Direction, Relay
 from holdfast.chaos.net.shell import NetError
 from holdfast.chaos.ports import free_ports
@@ -61,8 +61,8 @@ class ProxyNet:
 
         self._call(start)
         addresses = {link: _text(found[0].getsockname()) for link, found in listeners.items()}
-        self.places: Mapping[str, Place] = {
-            node: Place(
+        self.places: Mapping[str, Launch] = {
+            node: Launch(
                 prefix=(),
                 endpoint=addresses[CLIENTS, node],
                 env={

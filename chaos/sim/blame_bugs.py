@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.delivery.group import blame
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 
 
 def _blame_by_guess() -> AbstractContextManager[None]:
@@ -16,7 +16,7 @@ def _blame_by_guess() -> AbstractContextManager[None]:
 
 def _killer_never_alone() -> AbstractContextManager[None]:
     """Forget each loss, so that a record that kills its members never becomes a suspect."""
-    return replaced(Progress, "note_loss", lambda *_: None)
+    return replaced(FlowProgress, "note_loss", lambda *_: None)
 
 
 def _search_never_narrows() -> AbstractContextManager[None]:

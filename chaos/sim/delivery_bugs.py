@@ -26,14 +26,14 @@ from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.consuming.in_flight import InFlightRecords
 from holdfast.client.consuming.lease_clock import LeaseClock
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.admission import Admission
-from holdfast.cluster.delivery.group.answers import Answers
+from holdfast.cluster.delivery.group.admission import MemberAdmission
+from holdfast.cluster.delivery.group.answers import ProposalOutcomes
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.group.loading import Loading
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.log.group_rows import GroupRows
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -126,7 +126,11 @@ def _due_in_memory() -> AbstractContextManager[None]:
 
 def _dead_apart() -> AbstractContextManager[None]:
     """One operation stores the dead letter, a later one takes its record out of the group."""
-    record_stock, counted_stock, settled_stock = state_settle.charge_record, Progress.counted, Answers.settled
+    record_stock, counted_stock, settled_stock = (
+        state_settle.charge_record,
+        FlowProgress.counted,
+        ProposalOutcomes.settled,
+    )
 
     def charge_record(
         context: EntryContext, edit: FlowEdit, item: log_pb2.RetryItem, definition: Definition, room: int
@@ -136,14 +140,14 @@ def _dead_apart() -> AbstractContextManager[None]:
         return record_stock(context, edit, item, definition, room)
 
     def counted(
-        self: Progress, partition: GroupPartition, charge: Charge, state: log_pb2.RetryState, now: float
+        self: FlowProgress, partition: GroupPartition, charge: Charge, state: log_pb2.RetryState, now: float
     ) -> bool:
         if not charge.dead:
             return counted_stock(self, partition, charge, state, now)
         partition.flow.settled_in_log([(charge.offset, charge.offset + 1)])
         return True
 
-    def settled(self: Answers, result: log_pb2.SettleResult, now: float) -> None:
+    def settled(self: ProposalOutcomes, result: log_pb2.SettleResult, now: float) -> None:
         it = self.settling.in_flight
         settled_stock(self, result, now)
         for charge in () if it is None else it.charges:
@@ -156,8 +160,8 @@ def _dead_apart() -> AbstractContextManager[None]:
 
     return together(
         replaced(state_settle, "charge_record", charge_record),
-        replaced(Progress, "counted", counted),
-        replaced(Answers, "settled", settled),
+        replaced(FlowProgress, "counted", counted),
+        replaced(ProposalOutcomes, "settled", settled),
     )
 
 
@@ -262,14 +266,14 @@ def _limit_by_worker() -> AbstractContextManager[None]:
         has[self.limits][lease.holder, ended.tenant] -= 1
         return ended
 
-    def has_place(self: TenantLimits, tenant: int) -> bool:
+    def has_slot(self: TenantLimits, tenant: int) -> bool:
         return not self.concurrency or has.setdefault(self, Counter())[asks, tenant] < self.concurrency
 
     return together(
         replaced(FairFlow, "pick_in_turn", pick_in_turn),
         replaced(TenantLeases, "add_of", add_of),
         replaced(TenantLeases, "count_ended", end),
-        replaced(TenantLimits, "has_place", has_place),
+        replaced(TenantLimits, "has_slot", has_slot),
     )
 
 
@@ -309,14 +313,14 @@ def _rebalance_from_scratch() -> AbstractContextManager[None]:
 
 def _expiry_expels() -> AbstractContextManager[None]:
     """A member that was silent for too long loses its partitions, not only its leases."""
-    members_stock, end_stock, hear_stock = Rebalance.members_after, Admission.end_leases, LiveGroup.hear
+    members_stock, end_stock, hear_stock = Rebalance.members_after, MemberAdmission.end_leases, LiveGroup.hear
 
     def members_after(self: Rebalance) -> frozenset[str]:
         members = members_stock(self)
         silent = {name for name, session in self.members.sessions.items() if session.silent}
         return members - silent or members
 
-    def end_leases(self: Admission, now: float) -> None:
+    def end_leases(self: MemberAdmission, now: float) -> None:
         end_stock(self, now)
         self.state.rebalance_due |= any(each.silent for each in self.state.members.sessions.values())
 
@@ -326,7 +330,7 @@ def _expiry_expels() -> AbstractContextManager[None]:
 
     return together(
         replaced(Rebalance, "members_after", members_after),
-        replaced(Admission, "end_leases", end_leases),
+        replaced(MemberAdmission, "end_leases", end_leases),
         replaced(LiveGroup, "hear", hear),
     )
 
@@ -353,7 +357,7 @@ def _once_after_delivery() -> AbstractContextManager[None]:
 def _silent_pause() -> AbstractContextManager[None]:
     """Delivery stands still at a bound, and nobody is told."""
 
-    return replaced(Notifications, "tell_pause", lambda *_: None)
+    return replaced(Notifications, "notify_pause", lambda *_: None)
 
 
 # -- transactions --------------------------------------------------------------

@@ -68,7 +68,7 @@ def _split_ticks(step: Step, appended: set[object]) -> None:
 def _fires_unchecked() -> AbstractContextManager[None]:
     stock = fire.due_place
 
-    def due_place(context: EntryContext, topic_id: int, due: log_pb2.DueRecord) -> delayed.Place:
+    def due_place(context: EntryContext, topic_id: int, due: log_pb2.DueRecord) -> delayed.Locator:
         if delayed.find(context.w, topic_id, due.name) is None:
             # The operation removes this stand-in again, so the tables stay consistent.
             edit = delayed.Edit(context.w)

@@ -98,7 +98,7 @@ class OffsetsCommitted:
 
 
 @dataclass(frozen=True, slots=True)
-class RecordsHeard:
+class OutcomesReceived:
     """Reports how many records the members of a defined group acknowledged or released."""
 
     group: str

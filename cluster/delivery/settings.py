@@ -54,7 +54,7 @@ class DeliverySettings:
     settle_delay: float = 0.010
     #: How long a member that has records out is not told what became durable, in seconds: the next
     #: delivery carries it, which costs both sides one message less in each round.
-    news_delay: float = 0.003
+    confirmation_delay: float = 0.003
     #: How long a batch waits for credits enough to be sent whole, in seconds; a
     #: client that grants one record at a time would otherwise be sent the same
     #: batch once per record.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from holdfast.cluster import events
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.raft.messages import forward_reply
-from holdfast.cluster.raft.proposals import Proposal, ProposalQueue, Waiting
+from holdfast.cluster.raft.proposals import Proposal, ProposalQueue, WaitingEntry
 from holdfast.cluster.raft.reads import Read
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
@@ -80,7 +80,9 @@ class Answers:
             self._emit(events.ProposalRejected(error.reason))
         self.answer(proposal, None, error, 0)
 
-    def unknown(self, waiting: Waiting, why: str = "leadership moved before the outcome was known") -> None:
+    def unknown(
+        self, waiting: WaitingEntry, why: str = "leadership moved before the outcome was known"
+    ) -> None:
         """Fail an entry's proposals with an unknown outcome: another leader may still commit the entry."""
         for proposal in waiting.proposals:
             if proposal is not None:

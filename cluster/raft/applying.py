@@ -22,7 +22,7 @@ class Applying(RaftParts):
     @property
     def _may_apply(self) -> bool:
         applied = self._SyncObj__raftLastApplied
-        if self.roster.holds_at == applied + 1 and not self.heard_commit:
+        if self.roster.holds_at == applied + 1 and not self.leader_commit:
             return False
         return self._SyncObj__raftCommitIndex > applied and not self.repair.blocks(applied + 1)
 

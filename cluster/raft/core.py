@@ -140,7 +140,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.storage_low = self.quorum_full = False
         self.room = self.disk_room = 1 << 62
         #: This is set when an event may need a tick. The engine clears it.
-        self.stirred = True
+        self.needs_tick = True
         self.touched: set[tuple[int, int]] = set()
         self.groups_changed: set[str] = set()
         #: The index of the last applied entry that may have changed a topic.
@@ -154,7 +154,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         #: The seconds that applying the last entry took.
         self.entry_apply_s = 0.0
         self._votes: set[tuple[int, str]] = set()
-        self._heard_leader_at = float("-inf")
+        self._leader_contact_at = float("-inf")
         self._leader_silent = False
         self._commit_floor = 0
         self._announced_leader: str | None = None
@@ -236,7 +236,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         if isinstance(event, PeerMessage):
             self.receive(event.node_id, event.frame, now, event.commands)
             return
-        self.stirred = True
+        self.needs_tick = True
         if isinstance(event, PeerConnected):
             self._connected(event, now)
         elif isinstance(event, PeerActive):
@@ -261,7 +261,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             self._drop(node_id, "empty")
             return
         if kind != "append_reply":  # An append reply may change nothing, so its handler decides.
-            self.stirred = True
+            self.needs_tick = True
         if frame.term > self._SyncObj__raftCurrentTerm and kind in _STEP_DOWN:
             self._adopt_term(follower, frame.term)
         handler = self._handlers.get(kind)

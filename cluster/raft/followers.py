@@ -50,11 +50,11 @@ class Follower:
         "probe_sent",
         "probing",
         "reached_index",
+        "sent_commit",
         "sent_round",
         "silent_since",
         "standby",
         "storage_low",
-        "told_commit",
         "trusted",
         "unlinked",
         "unread",
@@ -129,7 +129,7 @@ class Follower:
         self.inflight_bytes = 0
         self.last_progress = 0.0
         self.sent_round = 0
-        self.told_commit = 0
+        self.sent_commit = 0
         self.paused_until = 0.0
         #: The applied index that the peer last reported.
         self.applied_index = 0

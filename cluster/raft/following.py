@@ -25,9 +25,9 @@ class Following(RaftParts):
     ) -> None:
         if not self.heed_leader(follower, frame, now):
             return
-        self.snapshots.heard_append(follower.node_id)
+        self.snapshots.note_append(follower.node_id)
         append = frame.append
-        self.heard_commit, self.heard_absent = append.commit_index, tuple(append.absent)
+        self.leader_commit, self.leader_absent = append.commit_index, tuple(append.absent)
         self.trimming.hear_standby_index(append.standby_index)
         fault = messages.append_fault(append)
         if fault is None and self.cures.refuse_foreign_kinds and messages.has_foreign_kind(append):
@@ -81,7 +81,7 @@ class Following(RaftParts):
             # Extend both timers until the next append resets them. A broken link still ends the wait early.
             pause = min(append.pause_ms / 1000, self.settings.max_pause)
             self._SyncObj__raftElectionDeadline += pause
-            self._heard_leader_at += pause
+            self._leader_contact_at += pause
         if verdict.entries or verdict.truncate_from:
             self.roster.refresh()
         reply = self.envelope.append_reply(
@@ -129,7 +129,7 @@ class Following(RaftParts):
         return True
 
     def _hear_leader(self, now: float) -> None:
-        self._heard_leader_at = now
+        self._leader_contact_at = now
         self._leader_silent = False
         self.pre_vote.clear()
 
@@ -148,7 +148,7 @@ class Following(RaftParts):
                 self.answered(follower, 0, now)
             return
         leads = node_id == self.last_leader_id and self._SyncObj__raftState == FOLLOWER
-        if not leads or now - self._heard_leader_at < self.settings.heartbeat:
+        if not leads or now - self._leader_contact_at < self.settings.heartbeat:
             return
         self._hear_leader(now)
         self.note_leader(follower, self._SyncObj__raftCurrentTerm)

@@ -24,7 +24,7 @@ class LogConflictError(InternalError):
 
 
 @dataclass(slots=True)
-class Verdict:
+class CheckedAppend:
     """Holds the append to pass to PySyncObj, and the fields of the reply."""
 
     prev_index: int
@@ -43,7 +43,7 @@ def examine(
     journal: StoreJournal,
     commit_index: int,
     cures: Cures,
-) -> Verdict:
+) -> CheckedAppend:
     """Judge an append of the current leader.
 
     Raises:
@@ -92,7 +92,7 @@ def examine(
     else:
         start, rest = prev, entries
     commit = min(append.commit_index, confirmed) if cures.commit_within_confirmed else append.commit_index
-    return Verdict(
+    return CheckedAppend(
         prev_index=start,
         prev_term=journal.term(start) or 0,
         entries=rest,
@@ -104,9 +104,9 @@ def examine(
     )
 
 
-def _heartbeat(journal: StoreJournal, success: bool, match: int, commit: int, last: int) -> Verdict:
+def _heartbeat(journal: StoreJournal, success: bool, match: int, commit: int, last: int) -> CheckedAppend:
     # Build an append without entries, so that PySyncObj notes the leader and leaves the log alone.
-    return Verdict(
+    return CheckedAppend(
         prev_index=journal.last_index,
         prev_term=journal.last_term,
         entries=[],

@@ -33,13 +33,15 @@ class Leading(RaftParts):
         commit = self._SyncObj__raftCommitIndex
         if not reply.success or reply.match_index > commit or reply.match_index < self.journal.last_index:
             # Only an ack for a fully committed log needs no tick, as it leaves nothing to commit or send.
-            self.stirred = True
+            self.needs_tick = True
         follower.replied(now)
         follower.storage_low = reply.storage_low
         follower.joining = reply.joining
         follower.applied_index = reply.applied_index
         if follower.unread and not reply.unread:
-            self.stirred = True  # The follower's new reader may be waiting for entries that were held back.
+            self.needs_tick = (
+                True  # The follower's new reader may be waiting for entries that were held back.
+            )
         follower.unread = reply.unread
         counts = follower.trusted and not reply.uncounted
         if counts:
@@ -121,7 +123,7 @@ class Leading(RaftParts):
 
     def transfer_leadership(self, node_id: str | None = None) -> str | None:
         """Ask an up-to-date follower to stand for election now. Return its id, or None."""
-        return self.hand_over.tell_successor(node_id or "")
+        return self.hand_over.send_timeout_now(node_id or "")
 
     def _SyncObj__sendAppendEntries(self) -> None:
         """Schedule a heartbeat to all followers. PySyncObj calls this on its timer and on election."""

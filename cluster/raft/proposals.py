@@ -90,7 +90,7 @@ class ProposalQueue:
 
 
 @dataclass(slots=True)
-class Waiting:
+class WaitingEntry:
     """Holds the proposals of one appended entry in order, with None in place of expired ones."""
 
     term: int
@@ -104,28 +104,28 @@ class Waiters:
     """Tracks, by log index, the entries that this node appended and whose outcome is not known yet."""
 
     def __init__(self) -> None:
-        self._by_index: dict[int, Waiting] = {}
+        self._by_index: dict[int, WaitingEntry] = {}
         #: After leadership is lost, the time at which the remaining proposals fail with an unknown outcome.
         self.give_up_at: float | None = None
 
     def __len__(self) -> int:
         return len(self._by_index)
 
-    def add(self, index: int, waiting: Waiting) -> Waiting | None:
+    def add(self, index: int, waiting: WaitingEntry) -> WaitingEntry | None:
         """Register an entry's proposals. Return those of an older term's entry that it replaces, if any."""
         before = self._by_index.get(index)
         self._by_index[index] = waiting
         return before
 
-    def pop(self, index: int) -> Waiting | None:
+    def pop(self, index: int) -> WaitingEntry | None:
         return self._by_index.pop(index, None)
 
-    def pop_until(self, index: int) -> list[Waiting]:
+    def pop_until(self, index: int) -> list[WaitingEntry]:
         """Remove and return the waiters up to ``index``, whose entries a snapshot has skipped."""
         gone = [at for at in self._by_index if at <= index]
         return [self._by_index.pop(at) for at in gone]
 
-    def pop_all(self) -> list[Waiting]:
+    def pop_all(self) -> list[WaitingEntry]:
         gone = list(self._by_index.values())
         self._by_index.clear()
         return gone

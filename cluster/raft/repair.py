@@ -57,7 +57,7 @@ MAX_WANTED = 1024
 #: The maximum number of rows requested at once. It is small because a row may be a whole entry.
 _MAX_ASKED = 4
 #: The maximum number of unprocessed damage reports from other threads.
-_MAX_NEWS = 4096
+_MAX_REPORTS = 4096
 
 _Key = tuple[Table, bytes]
 
@@ -93,7 +93,7 @@ class _Wanted:
 
 
 class Repair:
-    """Tracks damaged rows and their repair. All methods except ``tell`` run on the engine's thread."""
+    """Tracks damaged rows and their repair. All methods except ``report`` run on the engine's thread."""
 
     def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
@@ -102,7 +102,7 @@ class Repair:
         self._wanted: dict[_Key, _Wanted] = {}
         #: The rows that cannot be repaired, kept so that each is reported only once.
         self._hopeless: set[_Key] = set()
-        self._news: deque[tuple[DamagedRowError, object | None, float, bool]] = deque()
+        self._reports: deque[tuple[DamagedRowError, object | None, float, bool]] = deque()
         self._repaired: list[object] = []
         self._led = False
         self._ended: list[Completed] = []
@@ -111,11 +111,11 @@ class Repair:
         self._is_stored = False
         with core.store.read() as reader:
             if (stored := reader.get(Table.META, rows.DAMAGE_KEY)) is not None:
-                self.tell(DamagedRowError(Table.META, b"", stored.decode()))
+                self.report(DamagedRowError(Table.META, b"", stored.decode()))
 
     # -- reports of damage -------------------------------------------------------
 
-    def tell(
+    def report(
         self,
         damage: DamagedRowError,
         token: object | None = None,
@@ -131,9 +131,9 @@ class Repair:
         Raises:
             OverloadedError: too many damage reports are waiting.
         """
-        if len(self._news) >= _MAX_NEWS:
+        if len(self._reports) >= _MAX_REPORTS:
             raise OverloadedError("too many damaged rows wait for repair; read from another replica")
-        self._news.append((damage, token, deadline, needed))
+        self._reports.append((damage, token, deadline, needed))
 
     def want(self, damage: DamagedRowError, *, needed: bool = False) -> None:
         """Request a repair. ``needed`` means that the log cannot be applied or shipped without the row."""
@@ -177,7 +177,7 @@ class Repair:
 
     def next_wakeup(self) -> float | None:
         """Return when the next request or deadline is due, or None."""
-        if self._news:
+        if self._reports:
             return float("-inf")
         if not self._wanted:
             return None
@@ -196,8 +196,8 @@ class Repair:
                 a row that nobody has.
         """
         core = self._core
-        while self._news:
-            damage, token, deadline, needed = self._news.popleft()
+        while self._reports:
+            damage, token, deadline, needed = self._reports.popleft()
             well = (damage.table, damage.key) not in self._wanted and self._reads(damage.table, damage.key)
             # If the row is readable now, the reporter saw a snapshot from before its repair.
             wanted = None if well else self._add(damage)

@@ -18,7 +18,7 @@ from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.forwarding import ASK_AGAIN, Forwarding
 from holdfast.cluster.raft.log_clock import LogClock
 from holdfast.cluster.raft.messages import PeerFrame
-from holdfast.cluster.raft.proposals import ENTRY_OVERHEAD, Proposal, ProposalQueue, Waiters, Waiting
+from holdfast.cluster.raft.proposals import ENTRY_OVERHEAD, Proposal, ProposalQueue, Waiters, WaitingEntry
 from holdfast.cluster.raft.queue_times import QueueClock
 from holdfast.cluster.raft.read_requests import ReadRequests
 from holdfast.cluster.raft.reads import Read, ReadBarriers
@@ -182,7 +182,7 @@ class Requests:
             # Read the clock again, because other threads may have queued this batch after ``now``.
             appended_at = now if self._emit is None else self._clock.monotonic()
             self.queue_clock.appended(now - first.queued_at)
-            waiting_here = Waiting(self._core.term, appended_at, first.queued_at, size, batch)
+            waiting_here = WaitingEntry(self._core.term, appended_at, first.queued_at, size, batch)
             before = self.waiters.add(index, waiting_here)
             if before is not None:
                 self._answers.unknown(before)

@@ -80,20 +80,20 @@ class Shipper:
             self._absent = [f.node_id for f in self._roster.voters if not f.connected or core.is_silent(f)]
         since = self._commit_since
         # With batching on, the pacer has already chosen who may wait. The others get the commit index now.
-        tell_commit = self._pacer.enabled or (
+        send_commit = self._pacer.enabled or (
             since is not None and now >= since + core.settings.commit_notice
         )
-        if tell_commit:
+        if send_commit:
             self._commit_since = None
         prompt, paced = self._sort_followers(now, last, beat)
         hungry = {follower: commit for follower in prompt if self._wants(follower, last, now)}
         idle = [follower for follower in prompt if follower not in hungry]
         for follower in paced:
             if self._wants(follower, last, now) and not self._pacer.is_spare(follower):
-                hungry[follower] = follower.told_commit
+                hungry[follower] = follower.sent_commit
         self._send_entries(hungry, last, now)
         for follower in idle:
-            owed = (tell_commit or follower.unread) and follower.told_commit < commit
+            owed = (send_commit or follower.unread) and follower.sent_commit < commit
             if beat or owed or follower.sent_round < core.round:
                 self.send_heartbeat(follower, core.next_index(follower), commit)
         self._plan_notices(prompt, paced, now)
@@ -122,7 +122,7 @@ class Shipper:
                 paced.append(follower)
                 continue
             prompt.append(follower)
-            if next_index <= last or follower.told_commit < core.commit_index:
+            if next_index <= last or follower.sent_commit < core.commit_index:
                 self._pacer.note_update(follower, now)
         return prompt, paced
 
@@ -150,13 +150,13 @@ class Shipper:
         """Set the deadlines for sending the entries and commit indexes that were held back."""
         core = self._core
         commit = core.commit_index
-        if not any(follower.told_commit < commit for follower in prompt):
+        if not any(follower.sent_commit < commit for follower in prompt):
             self._commit_since = None
         elif self._commit_since is None:
             self._commit_since = now
         self._batch_due = None
         for follower in paced:
-            if follower.told_commit < commit or core.next_index(follower) <= self._last:
+            if follower.sent_commit < commit or core.next_index(follower) <= self._last:
                 deadline = self._pacer.deadline(follower)
                 if self._batch_due is None or deadline < self._batch_due:
                     self._batch_due = deadline
@@ -194,7 +194,7 @@ class Shipper:
         if not went:
             return False
         follower.sent_round = core.round
-        follower.told_commit = commit
+        follower.sent_commit = commit
         if follower.probing:
             # The next index advances only when the probe is answered.
             follower.probe_sent = True
@@ -241,4 +241,4 @@ class Shipper:
         core.with_leaderships(follower, frame)
         if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
             follower.sent_round = core.round
-            follower.told_commit = commit
+            follower.sent_commit = commit

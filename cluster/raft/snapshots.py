@@ -41,7 +41,7 @@ from holdfast.v1 import peer_pb2
 logger = logging.getLogger(__name__)
 
 
-class Backlog(NamedTuple):
+class SnapshotTail(NamedTuple):
     """Describes the log that a follower needs after its snapshot."""
 
     #: The follower needs the entries after this index.
@@ -132,7 +132,7 @@ class _Receiving:
         self.importer = snapshot.Importer(store)
         self.next_offset = 0
         #: When the leader last sent a frame of this transfer.
-        self.heard_at = 0.0
+        self.received_at = 0.0
 
 
 class Replication(Protocol):
@@ -179,7 +179,7 @@ class Snapshots:
             self._abandon(follower, now, str(damage))
             self._repair.want(damage)
             if not damage.is_repairable:
-                self._hand_over.tell_successor()
+                self._hand_over.send_timeout_now()
             sent = False
         except StorageError as error:
             # Fault 19: this follower keeps its state, and the others still get the log. The transfer
@@ -247,7 +247,7 @@ class Snapshots:
         if not core.outbox.send(follower.node_id, frame):
             return False
         follower.sent_round = core.round
-        follower.told_commit = core.commit_index
+        follower.sent_commit = core.commit_index
         return True
 
     def _sign_of_life(self, follower: Follower, sending: _Sending | None) -> None:
@@ -258,7 +258,7 @@ class Snapshots:
         frame = core.with_leaderships(follower, core.envelope.snapshot_chunk(core.term, chunk))
         if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
             follower.sent_round = core.round
-            follower.told_commit = core.commit_index
+            follower.sent_commit = core.commit_index
 
     def on_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         """Handle a follower's report of progress, installation or refusal."""
@@ -304,16 +304,16 @@ class Snapshots:
         backlog = self.backlog(follower)
         return self._core.applied_index if backlog is None else backlog.start
 
-    def backlog(self, follower: Follower) -> Backlog | None:
+    def backlog(self, follower: Follower) -> SnapshotTail | None:
         """Return the log that a follower needs while it gets a snapshot and catches up; otherwise None."""
         core = self._core
         sending = self._sending.get(follower.node_id)
         if sending is not None:
-            return Backlog(sending.covers.last_index, sending.taken)
+            return SnapshotTail(sending.covers.last_index, sending.taken)
         if core.journal.applied_index - follower.confirmed_index <= core.settings.keep_entries:
             self._catching_up.pop(follower.node_id, None)
         size = self._catching_up.get(follower.node_id)
-        return None if size is None else Backlog(follower.confirmed_index, size)
+        return None if size is None else SnapshotTail(follower.confirmed_index, size)
 
     def _abandon(self, follower: Follower, now: float, reason: str) -> None:
         self._drop(follower)
@@ -358,7 +358,7 @@ class Snapshots:
 
     # -- follower's side --------------------------------------------------------------
 
-    def heard_append(self, leader: str) -> None:
+    def note_append(self, leader: str) -> None:
         """Discard a partly received snapshot if it comes from another node than ``leader``."""
         receiving = self._receiving
         if receiving is not None and receiving.leader != leader:
@@ -386,7 +386,7 @@ class Snapshots:
                 self._take(follower, chunk, reply)
         if self._receiving is not None and self._receiving.snapshot_id == chunk.snapshot_id:
             reply.next_offset = self._receiving.next_offset
-            self._receiving.heard_at = now
+            self._receiving.received_at = now
         core.outbox.hold(follower.node_id, core.envelope.snapshot_reply(core.term, reply))
 
     def _take(self, follower: Follower, chunk: peer_pb2.SnapshotChunk, reply: peer_pb2.SnapshotReply) -> None:
@@ -469,7 +469,7 @@ class Snapshots:
         """
         core = self._core
         oldest = now - core.settings.snapshot_stall
-        if self._receiving is not None and self._receiving.heard_at < oldest:
+        if self._receiving is not None and self._receiving.received_at < oldest:
             self.stop_receiving()
         for sending in list(self._sending.values()):
             follower = sending.follower

@@ -77,7 +77,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     disk_room: int
     #: This leader refuses records, because too many of its followers are full.
     quorum_full: bool
-    stirred: bool
+    needs_tick: bool
     touched: set[tuple[int, int]]
     groups_changed: set[str]
     topics_index: int
@@ -89,12 +89,12 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     #: The seconds that applying the last entry took.
     entry_apply_s: float
     #: The commit index that a leader last reported, or 0. It may lie beyond the end of this node's log.
-    heard_commit: int = 0
+    leader_commit: int = 0
     #: The voters that a leader last reported as out of its reach.
-    heard_absent: tuple[str, ...] = ()
+    leader_absent: tuple[str, ...] = ()
     #: The current round of heartbeats. Followers echo the number, which shows how recent a reply is.
     round: int = 1
-    _heard_leader_at: float
+    _leader_contact_at: float
     #: The election deadline has passed since the leader was last heard.
     _leader_silent: bool
     #: The commit index at the beginning of the tick.

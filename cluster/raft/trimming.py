@@ -29,9 +29,9 @@ class Trimming:
         self._snapshots = snapshots
         self._step = min(core.settings.keep_entries, _STEP)
         #: The last ``standby_index`` from another leader. Until the first arrives, any entry may be needed.
-        self._heard = core.journal.base_index
+        self._leader_index = core.journal.base_index
         #: The last ``standby_index`` of any leader, which may have been this broker.
-        self._announced = self._heard
+        self._announced = self._leader_index
 
     def target(self) -> int:
         """Return the new base of the log, or the present base if there is too little to trim."""
@@ -65,7 +65,7 @@ class Trimming:
 
     def hear_standby_index(self, index: int) -> None:
         """Note the index that the leader has announced."""
-        self._heard = self._announced = index
+        self._leader_index = self._announced = index
 
     def report_left_behind(self, old_base: int) -> None:
         """Warn of each standby whose next entry this leader has just trimmed."""
@@ -89,7 +89,7 @@ class Trimming:
         if standby.confirmed_term == self._core.term:
             known = standby.reached_index
         else:
-            known = max(standby.reached_index, self._heard)
+            known = max(standby.reached_index, self._leader_index)
         return max(known, self._snapshots.sending_index(standby))
 
     def _standby_limit(self, position: int, extra_bytes: int = 0) -> int:

@@ -22,7 +22,7 @@ class Voting(RaftParts):
 
     def _adopt_term(self, follower: Follower, term: int) -> None:
         """Step down to a higher term without granting anything."""
-        self.stirred = True
+        self.needs_tick = True
         self._stock_receive(
             follower.node,
             {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0},
@@ -74,7 +74,7 @@ class Voting(RaftParts):
         if self._SyncObj__raftState == LEADER:
             return True
         leader = self.last_leader_id
-        if leader is None or now - self._heard_leader_at >= self.settings.election_min:
+        if leader is None or now - self._leader_contact_at >= self.settings.election_min:
             return False
         follower = self.followers.get(leader)
         return follower is None or not follower.link_broken

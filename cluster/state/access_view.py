@@ -59,8 +59,8 @@ class Rules:
     def __init__(self, grants: Iterable[Grant]) -> None:
         self._grants: dict[tuple[str, str], _Patterns] = {}
         for grant in sorted(set(grants)):
-            place = grant.identity, grant.action
-            self._grants.setdefault(place, _Patterns()).add(grant)
+            key = grant.identity, grant.action
+            self._grants.setdefault(key, _Patterns()).add(grant)
         self._identities = frozenset(identity for identity, _ in self._grants)
         #: True if some identity may do everything, and so can give grants to others.
         self.has_administrator = any(

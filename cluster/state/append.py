@@ -92,9 +92,9 @@ def store_append(
                 duplicate=True,
             )
             continue
-        place = (topic_id, partition)
+        key = (topic_id, partition)
         # The cached state is newer than ``known`` if another append of this operation was stored since.
-        state = states.get(place, known)
+        state = states.get(key, known)
         base_offset = state.next_offset
         after = partitions.append_batch(
             w,
@@ -111,8 +111,8 @@ def store_append(
             batch_hash=_hash_batch(entry[start : start + length]),
             appended_at=appended_at,
         )
-        states[place] = after
-        touch(place)
+        states[key] = after
+        touch(key)
         context.stored += 1
         context.stored_weight += length + BATCH_OVERHEAD
         # This can be later than the entry's time, because append times never go back.

@@ -46,7 +46,7 @@ def fire(context: EntryContext, op: log_pb2.FireOp, blob_start: int, blob_length
     return result
 
 
-def due_place(context: EntryContext, topic_id: int, due: log_pb2.DueRecord) -> delayed.Place:
+def due_place(context: EntryContext, topic_id: int, due: log_pb2.DueRecord) -> delayed.Locator:
     """Return the place of a delayed record that still is the one that the leader read."""
     check_delayed_name(due.name)
     place = delayed.find(context.w, topic_id, due.name)

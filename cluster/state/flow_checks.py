@@ -14,7 +14,7 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
 
-class Place(Protocol):
+class NamedPartition(Protocol):
     """Stands for a partition that an operation names."""
 
     @property
@@ -24,7 +24,7 @@ class Place(Protocol):
     def partition(self) -> int: ...
 
 
-def check_places(context: EntryContext, places: Collection[Place], field: str) -> list[TopicRow]:
+def check_partitions(context: EntryContext, named: Collection[NamedPartition], field: str) -> list[TopicRow]:
     """Check that each partition exists and is named once, and return the topic of each.
 
     Raises:
@@ -33,10 +33,10 @@ def check_places(context: EntryContext, places: Collection[Place], field: str) -
     """
     seen: set[tuple[int, int]] = set()
     found: list[TopicRow] = []
-    for place in places:
-        topic = context.catalog.topic(context.w, place.topic_id)
-        check_partition(topic, place.partition)
-        seen.add((place.topic_id, place.partition))
+    for each in named:
+        topic = context.catalog.topic(context.w, each.topic_id)
+        check_partition(topic, each.partition)
+        seen.add((each.topic_id, each.partition))
         found.append(topic)
     if len(seen) != len(found):
         raise InvalidArgumentError("a partition is named twice", metadata={"field": field})
@@ -79,14 +79,14 @@ def check_within(topic: TopicRow, partition: int, state: PartitionState, offset:
         )
 
 
-def check_flow_room(context: EntryContext, group: str, places: Collection[Place]) -> None:
+def check_flow_room(context: EntryContext, group: str, named: Collection[NamedPartition]) -> None:
     """Check that new flow rows for these partitions stay within the cluster's limit.
 
     Raises:
         LimitExceededError: the number of flow rows would exceed ``max_flows``.
     """
     w, most = context.w, context.limits.max_flows
-    new = sum(1 for each in places if flows.read(w, group, each.topic_id, each.partition) == flows.EMPTY)
+    new = sum(1 for each in named if flows.read(w, group, each.topic_id, each.partition) == flows.EMPTY)
     if new and flows.count(w) + new > most:
         raise too_many(f"groups have a state in {flows.count(w)} partitions", most)
 

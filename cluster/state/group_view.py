@@ -103,7 +103,7 @@ def _add_partitions(reader: Reader, found: groups_pb2.Group) -> None:
     rows = {(topic_id, partition): row for topic_id, partition, row in flows.scan(reader, name)}
     living = set(members.ids(reader, name))
     names: dict[int, str | None] = {}
-    places: list[tuple[str, tuple[int, int], int, FlowRow]] = []
+    found_flows: list[tuple[str, tuple[int, int], int, FlowRow]] = []
     for topic_id, partition in sorted(floors.keys() | rows.keys()):
         if topic_id not in names:
             topic = topics.read(reader, topic_id)
@@ -111,9 +111,9 @@ def _add_partitions(reader: Reader, found: groups_pb2.Group) -> None:
         topic_name = names[topic_id]
         if topic_name is not None:
             key = (topic_id, partition)
-            places.append((topic_name, key, floors.get(key, 0), rows.get(key, flows.EMPTY)))
-    places.sort(key=lambda place: place[:2])
-    for topic_name, key, floor, row in places:
+            found_flows.append((topic_name, key, floors.get(key, 0), rows.get(key, flows.EMPTY)))
+    found_flows.sort(key=lambda each: each[:2])
+    for topic_name, key, floor, row in found_flows:
         found.partitions.add(
             topic=topic_name,
             partition=key[1],

@@ -27,10 +27,10 @@ def commit_offsets(context: EntryContext, op: log_pb2.CommitOffsetsOp) -> log_pb
     group = check_name(op.group, what="group", field="group")
     edits: dict[tuple[int, int], FlowEdit] = {}
     for wanted in op.offsets:
-        place = (wanted.topic_id, wanted.partition)
-        edit = edits.get(place)
+        key = (wanted.topic_id, wanted.partition)
+        edit = edits.get(key)
         if edit is None:
-            edit = edits[place] = _open(context, group, *place)
+            edit = edits[key] = _open(context, group, *key)
         if edit.row.fence and wanted.fence != edit.row.fence:
             raise FencedError(
                 f"a seek has moved group {group!r} in {edit.topic.name!r} partition {wanted.partition}",

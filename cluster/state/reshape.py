@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from holdfast.cluster.group_definition import Ordering, check
 from holdfast.cluster.names import check_group_name, check_member_id, replay_of
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position, too_many
+from holdfast.cluster.state.flow_checks import check_flow_room, check_partitions, check_position, too_many
 from holdfast.cluster.state.group_view import group_message, stored, unknown_group
 from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.seek import note_restart, notes_first_position
@@ -124,7 +124,7 @@ def _check_owners(context: EntryContext, op: log_pb2.ReshapeOp, ordering: Orderi
             f"partitions have owners with ordering partition only; this is {ordering.name.lower()}",
             metadata={"field": "owners"},
         )
-    check_places(context, op.owners, "owners")
+    check_partitions(context, op.owners, "owners")
     check_flow_room(context, op.group, op.owners)
 
 
@@ -136,7 +136,7 @@ def _opened(context: EntryContext, op: log_pb2.ReshapeOp) -> list[CommittedOffse
     """
     w, most = context.w, context.limits.max_flows
     opened: list[CommittedOffset] = []
-    for topic, start in zip(check_places(context, op.open, "open"), op.open, strict=True):
+    for topic, start in zip(check_partitions(context, op.open, "open"), op.open, strict=True):
         offset = check_position(context, topic, start)
         if groups.committed(w, op.group, topic.id, start.partition) is None:
             opened.append(CommittedOffset(topic.id, start.partition, offset))

@@ -12,7 +12,7 @@ from holdfast.storage.retries import RetryRow, State
 MAX_ROWS = 10_000
 
 #: Topic id, partition, offset.
-Place = tuple[int, int, int]
+RecordPlace = tuple[int, int, int]
 
 _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
 _LAST_PARTITION = (1 << 32) - 1
@@ -23,7 +23,7 @@ class Waiting(NamedTuple):
     """Holds one record that waits for another attempt or is parked."""
 
     topic: str
-    place: Place
+    place: RecordPlace
     row: RetryRow
 
     @property
@@ -36,14 +36,14 @@ class Page(NamedTuple):
 
     found: list[Waiting]
     #: The place after which the next page begins, always in an existing topic. None on the last page.
-    after: Place | None
+    after: RecordPlace | None
 
 
 def waiting(
     reader: Reader,
     group: str,
     *,
-    after: Place | None = None,
+    after: RecordPlace | None = None,
     limit: int,
     parked_only: bool = False,
     max_rows: int = MAX_ROWS,

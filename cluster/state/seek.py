@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from holdfast.cluster.names import check_group_name
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position
+from holdfast.cluster.state.flow_checks import check_flow_room, check_partitions, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
 from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.redeliveries import Cause
@@ -94,7 +94,7 @@ def _goals(context: EntryContext, op: log_pb2.SeekGroupOp) -> list[_Goal]:
         raise InvalidArgumentError("no partitions are named", metadata={"field": "flows"})
     return [
         _Goal(topic.name, topic.id, wanted.partition, check_position(context, topic, wanted))
-        for topic, wanted in zip(check_places(context, op.flows, "flows"), op.flows, strict=True)
+        for topic, wanted in zip(check_partitions(context, op.flows, "flows"), op.flows, strict=True)
     ]
 
 

@@ -151,11 +151,11 @@ def add_state(
 
 def note_discarded(context: EntryContext, edit: FlowEdit, first: int, end: int) -> None:
     """Widen the flow's range of discarded records. Call this after the edit is written."""
-    place = edit.group, edit.topic.id, edit.partition
-    row = flows.read(context.w, *place)
+    flow_id = edit.group, edit.topic.id, edit.partition
+    row = flows.read(context.w, *flow_id)
     if row.discarded_end:
         first, end = min(row.discarded_first, first), max(row.discarded_end, end)
-    flows.write(context.w, *place, replace(row, discarded_first=first, discarded_end=end))
+    flows.write(context.w, *flow_id, replace(row, discarded_first=first, discarded_end=end))
 
 
 def _note_lost(context: EntryContext, edit: FlowEdit, wanted: log_pb2.FlowSettle) -> None:
@@ -164,8 +164,10 @@ def _note_lost(context: EntryContext, edit: FlowEdit, wanted: log_pb2.FlowSettle
     lost = tuple(wanted.lost[: 2 * min(len(wanted.lost) // 2, flows.MAX_LOST_RANGES)]) or edit.row.lost
     lost = lost if edit.floor < below else ()
     if (below, lost) != (edit.row.lost_below, edit.row.lost):
-        place = edit.group, edit.topic.id, edit.partition
-        flows.write(context.w, *place, replace(flows.read(context.w, *place), lost_below=below, lost=lost))
+        flow_id = edit.group, edit.topic.id, edit.partition
+        flows.write(
+            context.w, *flow_id, replace(flows.read(context.w, *flow_id), lost_below=below, lost=lost)
+        )
 
 
 def _check_unsettled(edit: FlowEdit, wanted: log_pb2.FlowSettle) -> None:

@@ -151,14 +151,14 @@ class LocalLink(Link):
             self.receive(message)
         if session.ended is not None:
             raise session.ended
-        if (session.willing and session.holder.takes) or live.owes(session):
+        if (session.accepts_records and session.holder.takes) or live.owes(session):
             with self._broker.store.read() as reader:
                 batch = live.fetch(reader, session, _ROOM)
             if batch is not None:
                 some = True
                 self._notified = True  # The group may have more records.
                 if batch.records:
-                    raw = fetched_response(batch, bus_pb2.Delivery(), lambda key: live.slot_of(session, key))
+                    raw = fetched_response(batch, bus_pb2.Delivery(), lambda key: live.alias_of(session, key))
                     self.receive(bus_pb2.SubscribeResponse.FromString(raw))
         return some
 

@@ -186,7 +186,7 @@ def _last_stamp_us(r: Reader, last: int) -> int:
 
 def _record(event: AuditEvent, node_id: str, now_us: int) -> bytes:
     caller = event.caller or CALLER.get()
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "time": datetime.fromtimestamp(now_us / 1_000_000, UTC).isoformat(timespec="microseconds"),
         "identity": caller.identity,
         "known_by": caller.known_by or None,
@@ -196,15 +196,15 @@ def _record(event: AuditEvent, node_id: str, now_us: int) -> bytes:
         "details": _plain(event.details),
     }
     if caller.token:
-        told["token"] = caller.token
-    value = json.dumps(told).encode()
+        fields["token"] = caller.token
+    value = json.dumps(fields).encode()
     if len(value) > _MAX_BYTES:
         if event.whole:
             raise InvalidArgumentError(
                 f"the audit record of this change has {len(value)} bytes, and the maximum is {_MAX_BYTES}: "
                 "split the change into several"
             )
-        value = json.dumps(told | {"details": "left out: too long"}).encode()
+        value = json.dumps(fields | {"details": "left out: too long"}).encode()
     return encode_batch([value], [event.target.encode()], [now_us])
 
 

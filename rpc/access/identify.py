@@ -114,21 +114,23 @@ class Identifier:
         Raises:
             UnauthenticatedError: the broker is of another cluster, or was removed.
         """
-        said = {key: value for key, value in context.invocation_metadata() or () if isinstance(value, str)}
-        node_id = said.get(FORWARDED)
+        metadata = {
+            key: value for key, value in context.invocation_metadata() or () if isinstance(value, str)
+        }
+        node_id = metadata.get(FORWARDED)
         if node_id is None or broker_name(self._tls, node_id) not in names:
             return None
         if node_id not in self._members():
             raise UnauthenticatedError(
                 f"{node_id[:80]!r} forwarded a call, but is not a broker of this cluster"
             )
-        if _CALLER not in said:
+        if _CALLER not in metadata:
             return NOBODY
-        known_by = said.get(_KNOWN_BY, "")
+        known_by = metadata.get(_KNOWN_BY, "")
         return Caller(
-            unquote(said[_CALLER]),
+            unquote(metadata[_CALLER]),
             known_by if known_by in ("certificate", "token") else "",  # type: ignore[arg-type]
-            _PORTS.get(said.get(_PORT, ""), Port.PLAIN),
+            _PORTS.get(metadata.get(_PORT, ""), Port.PLAIN),
         )
 
 

@@ -45,12 +45,12 @@ class Refusals:
         cause = verb, f"{error.message} (from {_host(peer)})" if peer else error.message
         if cause not in self._causes and len(self._causes) >= _MAX_CAUSES:
             cause = verb, _OTHERS
-        said = self._causes.get(cause)
-        if said is None:
+        logged = self._causes.get(cause)
+        if logged is None:
             self._causes[cause] = self._clock.monotonic(), 0
             logger.warning("%s: %s", *cause, extra={"reason": error.reason})
         else:
-            self._causes[cause] = said[0], said[1] + 1
+            self._causes[cause] = logged[0], logged[1] + 1
 
     def look(self) -> None:
         """Say how often causes have come again whose minute is over."""

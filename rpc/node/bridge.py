@@ -104,9 +104,9 @@ class EngineBridge:
         self._engine: EnginePort | None = None
         self._progress = initial
         self._last: Progress | None = None  # `close` sets this final report.
-        #: The ``_standing`` of the engine's last report, and the one that listeners last heard.
-        self._standing: object = None
-        self._told: object = None
+        #: The ``_watched_state`` of the engine's last report, and the one that listeners last heard.
+        self._reported_state: object = None
+        self._announced_state: object = None
         self._pending: dict[asyncio.Future[Completed], float] = {}
         self._visible_waiters: list[tuple[int, int, asyncio.Future[None]]] = []
         self._answered_index = 0
@@ -358,7 +358,7 @@ class EngineBridge:
         if not self._note(completed, progress):
             return
         try:
-            self.loop.call_soon_threadsafe(self._tell, completed, progress)
+            self.loop.call_soon_threadsafe(self._deliver, completed, progress)
         except RuntimeError:
             # A closed loop has no waiters left, so the report can be dropped.
             if not self.loop.is_closed():
@@ -376,7 +376,7 @@ class EngineBridge:
     def report(self, completed: Sequence[Completed], progress: Progress) -> None:
         """Take a report as ``deliver`` does, from an engine that runs on the event loop's thread."""
         if self._note(completed, progress):
-            self._tell(completed, progress)
+            self._deliver(completed, progress)
 
     def _note(self, completed: Sequence[Completed], progress: Progress) -> bool:
         """Store a report, and tell whether the event loop must be woken for it.
@@ -387,9 +387,9 @@ class EngineBridge:
         if self._closed is not None:
             return False
         self._progress = progress
-        standing = _standing(progress)
-        if standing != self._standing:
-            self._standing = standing
+        state = _watched_state(progress)
+        if state != self._reported_state:
+            self._reported_state = state
             return True
         if completed or self._visible_waiters:
             return True
@@ -397,7 +397,7 @@ class EngineBridge:
             return True
         return bool(progress.touched) and self._awaited(progress.touched)
 
-    def _tell(self, completed: Sequence[Completed], progress: Progress) -> None:
+    def _deliver(self, completed: Sequence[Completed], progress: Progress) -> None:
         if self._closed is not None:
             return  # `close` has already failed all waiters.
         pending = self._pending
@@ -419,14 +419,14 @@ class EngineBridge:
             self._on_groups(progress.groups)
         # Listeners get the latest report, so that they never lag behind readers of ``progress``.
         latest = self._progress
-        standing = _standing(latest)
-        if standing != self._told:
-            self._told = standing
-            self._tell_listeners(latest)
+        state = _watched_state(latest)
+        if state != self._announced_state:
+            self._announced_state = state
+            self._notify_listeners(latest)
         if latest.fence:
             self.close(UnavailableError(latest.fence))
 
-    def _tell_listeners(self, progress: Progress) -> None:
+    def _notify_listeners(self, progress: Progress) -> None:
         for listener in tuple(self._listeners):
             try:
                 listener(progress)
@@ -467,7 +467,7 @@ class EngineBridge:
         self._watches.close(self._closed)
         # Listeners must learn that this node no longer leads, and knows no leader.
         self._last = last = replace(self._progress, role=Role.FOLLOWER, leader_id=None, touched=frozenset())
-        self._tell_listeners(last)
+        self._notify_listeners(last)
 
     def _sweep(self) -> None:
         now = self._clock.monotonic()
@@ -483,7 +483,7 @@ class EngineBridge:
         self._sweeper = self.loop.call_later(_SWEEP_S, self._sweep)
 
 
-def _standing(progress: Progress) -> object:
+def _watched_state(progress: Progress) -> object:
     """Return the fields of a report whose changes are announced to listeners."""
     return (
         progress.term,

@@ -50,6 +50,6 @@ def at_port(address: str, port: Port) -> str:
     return f"{host}:{int(number) + port.value}" if colon and port.value else address
 
 
-def as_told(address: str) -> str:
+def at_callers_port(address: str) -> str:
     """Return a broker's address with the kind of port that the current caller uses."""
     return at_port(address, CALLER.get().port)

@@ -101,8 +101,8 @@ class Certificates:
         #: Why the files cannot be used as they are now; since when, and whether it was said.
         self._error: ConfigurationError | None = None
         self._error_since: float | None = None
-        self._error_said = False
-        self._end_said_at: float | None = None
+        self._error_logged = False
+        self._expiry_logged_at: float | None = None
 
     @classmethod
     def of(cls, settings: Settings) -> Certificates | None:
@@ -156,16 +156,16 @@ class Certificates:
         facts = {"expires_at": files.expires_at.isoformat()}
         error = self._error
         if error is None:
-            self._error_since, self._error_said = None, False
+            self._error_since, self._error_logged = None, False
         elif self._error_since is None:
             self._error_since = now
-        elif not self._error_said and now - self._error_since >= _PATIENCE_S:
-            self._error_said = True
+        elif not self._error_logged and now - self._error_since >= _PATIENCE_S:
+            self._error_logged = True
             logger.warning(_KEPT, error, ends, extra=facts)
         if files.expires_at - datetime.now(UTC) > _SOON:
             return
-        if self._end_said_at is None or now - self._end_said_at >= _DAY_S:
-            self._end_said_at = now
+        if self._expiry_logged_at is None or now - self._expiry_logged_at >= _DAY_S:
+            self._expiry_logged_at = now
             logger.warning("this broker's certificate ends at %s: renew it", ends, extra=facts)
 
     def _read_again(self) -> None:

@@ -17,7 +17,7 @@ from google.protobuf import duration_pb2
 from google.rpc import error_details_pb2, status_pb2
 
 from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError
-from holdfast.rpc.node.caller import as_told
+from holdfast.rpc.node.caller import at_callers_port
 from holdfast.v1 import errors_pb2
 
 logger = logging.getLogger("holdfast.rpc.status")
@@ -105,7 +105,7 @@ def invalid(field: str, message: str) -> InvalidArgumentError:
 def _facts(error: HoldfastError) -> dict[str, str]:
     facts = {key: value[:_MAX_TEXT] for key, value in error.metadata.items()}
     if "leader_address" in facts:
-        facts["leader_address"] = as_told(facts["leader_address"])
+        facts["leader_address"] = at_callers_port(facts["leader_address"])
     return facts
 
 

@@ -35,7 +35,7 @@ LEAST_ROOM = 1 / 32
 #: delay all later records, including critical ones.
 UNPROVEN_ROOM = 1 / 4
 #: A line that has not been empty for these seconds is *standing*. In any other line, requests wait this long.
-STANDING_S = 0.1
+STANDING_QUEUE_S = 0.1
 
 _SAMPLE_S = 0.02
 _SAMPLES = 5
@@ -247,12 +247,12 @@ class LoadShedder:
         self._waiting += 1
         self._lacked = True
         if refuse:
-            stands = now - line.since > STANDING_S
+            stands = now - line.since > STANDING_QUEUE_S
             # Reduced limits alone must not shorten the wait of critical records, and so get them refused.
             stands = stands or (self.room < 1.0 and priority is not Priority.CRITICAL)
             # Room is freed once per turn of the log, so a request with a shorter wait would never get any.
-            turn = min(STANDING_S, max(self._max_wait_s, self._waited_s))
-            timeout = min(timeout, turn if stands else STANDING_S)
+            turn = min(STANDING_QUEUE_S, max(self._max_wait_s, self._waited_s))
+            timeout = min(timeout, turn if stands else STANDING_QUEUE_S)
         timer = loop.call_later(timeout, self._give_up, waiter, priority)
         try:
             await waiter.turn

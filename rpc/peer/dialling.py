@@ -59,10 +59,10 @@ class Peer:
 
     def refuses(self, why: str, reason: str = "") -> bool:
         """Delay the next dial after a failed handshake, and tell whether the reason is new."""
-        is_news = self.refused != why
+        should_log = self.refused != why
         self.refused = why
         self.dial_delay = _IN_USE_SECONDS if reason == IN_USE else _REFUSED_SECONDS
-        return is_news
+        return should_log
 
 
 class Peers:

@@ -19,7 +19,7 @@ class Strangers:
         self._faults: OrderedDict[str, str] = OrderedDict()
         self._log_limit = LogLimit()
 
-    def is_news(self, host: str, fault: str, now: float) -> bool:
+    def should_log(self, host: str, fault: str, now: float) -> bool:
         """Tell whether to log a fault of a caller from this host. If so, the fault counts as logged.
 
         Args:

@@ -489,7 +489,7 @@ class TcpTransport:
         self._strangers.forget(link.host)
         self._resolver.forget(peer.host, peer.port)
         how = ", in plain text" if self._tls is not None and link.names is None else ""
-        self._say(peer, hello.node_id, f"link to {hello.node_id} made{how}")
+        self._log_link(peer, hello.node_id, f"link to {hello.node_id} made{how}")
         if link.inbound:
             link.write(self._handshake.hello())
         self._events.append(PeerConnected(hello.node_id, hello.client_address, hello, frame.boot_id))
@@ -561,15 +561,15 @@ class TcpTransport:
             cause: identifies a repeated refusal, whichever side dialled. The default is ``what``.
         """
         peer, cause = self._peers.known.get(node_id), cause or Refusal("", what)
-        is_news = (
-            self._strangers.is_news(host, what, self._clock.monotonic())
+        should_log = (
+            self._strangers.should_log(host, what, self._clock.monotonic())
             if peer is None
             else peer.refuses(cause.message, cause.reason)
         )
-        if is_news:
+        if should_log:
             logger.warning("%s", plain(what), extra={"peer": node_id} if node_id else {"address": host})
 
-    def _say(self, peer: Peer, node_id: str, what: str) -> None:
+    def _log_link(self, peer: Peer, node_id: str, what: str) -> None:
         """Log that a link was made or lost, with a rate limit for unstable links."""
         now = self._clock.monotonic()
         if peer.log_limit.allows(now):
@@ -592,7 +592,7 @@ class TcpTransport:
             peer.dialled = None
             peer.turn()
         if peer.link is link:
-            self._say(peer, node_id, f"link to {node_id} lost: {why}")
+            self._log_link(peer, node_id, f"link to {node_id} lost: {why}")
             peer.link = None
             self._events.append(PeerDisconnected(node_id, refused=gone))
         self._peers.put_off(node_id, self._clock.monotonic())

@@ -556,7 +556,7 @@ class Broker:
         if self._watchdog is not None:
             self._watchdog.stop()
         if isinstance(error, RemovedError):
-            self._say_farewell(error)
+            self._log_removal(error)
             return
         advice = "Remove the cause and restart it"
         if isinstance(error, ApplyError):
@@ -572,7 +572,7 @@ class Broker:
         if self._on_failure is not None:
             self._on_failure(error)
 
-    def _say_farewell(self, error: RemovedError) -> None:
+    def _log_removal(self, error: RemovedError) -> None:
         """Keep redirecting clients for a while after removal, because some know only this broker."""
         logger.warning(
             "%s; for %g s it still gives clients the addresses of the other brokers", error, _FAREWELL_S

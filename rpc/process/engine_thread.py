@@ -105,15 +105,15 @@ class EngineThread:
                 self._store.abort()
             except Exception as error:  # noqa: BLE001  (the thread ends here; the broker is told)
                 failure = failure or error
-            self._tell(self._on_ended, failure)
+            self._call_on_loop(self._on_ended, failure)
 
     def _run(self) -> BaseException | None:
         try:
             engine = self._make()
         except Exception as error:  # noqa: BLE001  (raised by ``start``)
-            self._tell(self._on_made, None, error)
+            self._call_on_loop(self._on_made, None, error)
             return None
-        self._tell(self._on_made, engine, None)
+        self._call_on_loop(self._on_made, engine, None)
         try:
             engine.run()
         except RemovedError as error:
@@ -127,7 +127,7 @@ class EngineThread:
             return engine.failed
         return None if self._stopping.is_set() else RuntimeError("the engine ended without being asked to")
 
-    def _tell(self, callback: Callable[..., None], *args: object) -> None:
+    def _call_on_loop(self, callback: Callable[..., None], *args: object) -> None:
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(callback, *args)
 

@@ -13,7 +13,7 @@ from holdfast.text.log_format import JsonFormatter, TextFormatter
 _PRIORITIES = {"CRITICAL": 2, "ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
 
 
-def _news(record: logging.LogRecord) -> bool:
+def _is_worth_logging(record: logging.LogRecord) -> bool:
     """False for what gRPC reports as an error, with a traceback, when a client goes away."""
     return not str(record.msg).startswith("ExecuteBatchError raised in core")
 
@@ -65,4 +65,4 @@ def configure(log: Log, node_id: str) -> None:
     root.handlers[:] = [handler]
     root.setLevel(logging.INFO)
     logging.getLogger("holdfast").setLevel(log.level.upper())
-    logging.getLogger("grpc._cython.cygrpc").addFilter(_news)
+    logging.getLogger("grpc._cython.cygrpc").addFilter(_is_worth_logging)

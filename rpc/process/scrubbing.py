@@ -35,7 +35,7 @@ class Scrubbing:
     ) -> None:
         self._bridge = bridge
         self._clock = clock
-        self._scrub = Scrub(store, self._tell, rate=rate, emit=emit) if rate else None
+        self._scrub = Scrub(store, self._report, rate=rate, emit=emit) if rate else None
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -50,7 +50,7 @@ class Scrubbing:
 
     async def _run(self, scrub: Scrub) -> None:
         passes = damaged = 0
-        began = told = self._clock.monotonic()
+        began = logged_at = self._clock.monotonic()
         while True:
             now = self._clock.monotonic()
             try:
@@ -63,8 +63,8 @@ class Scrubbing:
                 counters = scrub.counters
                 passes = counters.passes
                 has_found = counters.damaged > damaged
-                if has_found or now - told >= _QUIET_S:
-                    damaged, told = counters.damaged, now
+                if has_found or now - logged_at >= _QUIET_S:
+                    damaged, logged_at = counters.damaged, now
                     logger.info(
                         "scrub: everything has been read: %d rows so far, %d damaged",
                         counters.rows,
@@ -75,7 +75,7 @@ class Scrubbing:
                 began = due
             await asyncio.sleep(max(0.0, due - self._clock.monotonic()))
 
-    def _tell(self, damage: DamagedRowError) -> None:
+    def _report(self, damage: DamagedRowError) -> None:
         try:
             self._bridge.check_open().repair(damage)
         except HoldfastError as error:

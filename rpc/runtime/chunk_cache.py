@@ -80,7 +80,7 @@ class ChunkCache:
         #: The chunks that the running call of ``read`` holds, although they may have been evicted.
         self._held: dict[ChunkRow, Rows] = {}
         self._fetches: dict[ChunkRow, asyncio.Task[Rows | HoldfastError]] = {}
-        self._slots = asyncio.Semaphore(MAX_FETCHES)
+        self._permits = asyncio.Semaphore(MAX_FETCHES)
         self._failures: dict[ChunkRow, HoldfastError] = {}
         #: The readers that wait for each topic, in order, so that a simulation can be repeated.
         self._waiting: dict[int, dict[Callable[[], None], None]] = {}
@@ -204,7 +204,7 @@ class ChunkCache:
 
     async def _fetch(self, chunk: ChunkRow) -> Rows | HoldfastError:
         try:
-            async with asyncio.timeout(FETCH_TIMEOUT_S), self._slots:
+            async with asyncio.timeout(FETCH_TIMEOUT_S), self._permits:
                 rows = await self._load_current(chunk)
         except TimeoutError:
             late = f"the archive has not answered within {FETCH_TIMEOUT_S:g} s; retry"

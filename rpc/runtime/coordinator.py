@@ -98,7 +98,7 @@ class Coordinator:
         if self.current is None:
             return
         if progress.role is Role.LEADER and progress.term == self.current.term:
-            self.current.heard(progress)
+            self.current.on_progress(progress)
         else:
             self._end(moved(progress.leader_id, self._topology.client_address(progress.leader_id)))
 

@@ -152,7 +152,7 @@ class GroupHost:
         self.look()
         self.live.changed(sorted(groups), self._bridge.progress.applied_index)
 
-    def heard(self, progress: Progress) -> None:
+    def on_progress(self, progress: Progress) -> None:
         """Notify the groups if the engine reports that a topic was created, changed or deleted."""
         if progress.topics_index != self._topics_index and self.ended is None:
             self._topics_index = progress.topics_index

@@ -34,23 +34,23 @@ class LossLog:
 
     def look(self, now: float) -> None:
         """Log the summaries that are due."""
-        for place, (since, more) in list(self._recent.items()):
+        for key, (since, more) in list(self._recent.items()):
             if now - since < _INTERVAL_S:
                 continue
             if more is None:
-                del self._recent[place]
+                del self._recent[key]
             else:
-                self._recent[place] = now, None
+                self._recent[key] = now, None
                 _warn(more, "more ", "")
 
     def _add(self, event: RecordsLost, now: float) -> None:
-        place = event.group, event.topic
-        if place not in self._recent:
-            self._recent[place] = now, None
+        key = event.group, event.topic
+        if key not in self._recent:
+            self._recent[key] = now, None
             _warn(event, "", f" (partition {event.partition}, offsets {event.first} to {event.end - 1})")
             return
-        since, more = self._recent[place]
-        self._recent[place] = (
+        since, more = self._recent[key]
+        self._recent[key] = (
             since,
             event if more is None else replace(more, records=more.records + event.records),
         )

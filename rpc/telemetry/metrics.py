@@ -316,7 +316,7 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
         delivered.add(event.records, labels)
         delivered_bytes.add(event.bytes, labels)
 
-    def on_heard(event: delivery.RecordsHeard) -> None:
+    def on_outcomes(event: delivery.OutcomesReceived) -> None:
         labels = {"group": event.group}
         if event.acked:
             settle["acks"].add(event.acked, labels)
@@ -331,7 +331,7 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
         GroupKnown: on_group,
         delivery.RecordsDelivered: on_delivered,
         delivery.OffsetsCommitted: lambda e: acked.record(e.seconds, {"group": e.group}),
-        delivery.RecordsHeard: on_heard,
+        delivery.OutcomesReceived: on_outcomes,
         delivery.RecordsReturned: on_returned,
         delivery.RecordsCharged: lambda e: settle[_CAUSES[e.cause]].add(e.records, {"group": e.group}),
         delivery.RecordsDied: lambda e: dead.add(e.records, {"group": e.group}),

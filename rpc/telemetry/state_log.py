@@ -136,7 +136,7 @@ class LeaderLog:
         self._patience = patience
         self._log_limit = LogLimit()
         #: The leader and the term that were logged last.
-        self._said: tuple[str, int] | None = None
+        self._logged: tuple[str, int] | None = None
         #: Since when no leader has been known, in seconds of the clock.
         self._since: float | None = None
         #: The cause that was logged last for the present lack of a leader; empty if none was logged.
@@ -155,10 +155,10 @@ class LeaderLog:
             self._since = now if self._since is None else self._since
             # A recovery is advised only when its own cause has lasted: new followers are empty too.
             if now - (self._since if self._emptied_since is None else self._emptied_since) >= self._patience:
-                self._say_leaderless(status, now - self._since, now)
+                self._log_leaderless(status, now - self._since, now)
             return
-        if self._cause or (self._said != (leader, term) and self._log_limit.allows(now)):
-            self._said = leader, term
+        if self._cause or (self._logged != (leader, term) and self._log_limit.allows(now)):
+            self._logged = leader, term
             fields: dict[str, object] = {"leader": leader, "term": term}
             after = ""
             if self._cause and self._since is not None:
@@ -167,7 +167,7 @@ class LeaderLog:
             logger.info("%s leads in term %d%s", leader, term, after, extra=fields)
         self._cause, self._since = "", None
 
-    def _say_leaderless(self, status: EngineStatus, seconds: float, now: float) -> None:
+    def _log_leaderless(self, status: EngineStatus, seconds: float, now: float) -> None:
         cause, away = _diagnose(status)
         if cause == self._cause or not self._log_limit.allows(now):
             return
@@ -248,7 +248,7 @@ class RoomLog:
         self._largest = largest
         self._log_limit = LogLimit()
         #: The role in which a lack of space was last logged, or None if there is no lack.
-        self._said: Role | None = None
+        self._logged: Role | None = None
 
     def look(self, status: EngineStatus, now: float) -> None:
         """Log when space runs out, and when there is space again."""
@@ -261,9 +261,9 @@ class RoomLog:
         else:
             has_room = status.usage is None or usage.has_room(self._reserve)
         state = None if has_room else role
-        if state is self._said or not self._log_limit.allows(now):
+        if state is self._logged or not self._log_limit.allows(now):
             return
-        self._said = state
+        self._logged = state
         fields = {"used": usage.used, "quota": usage.quota, "disk_free": usage.disk_free}
         if state is Role.LEADER:
             text = "publishes are refused for lack of space, large ones first; reads continue: %s"
@@ -306,7 +306,7 @@ class DeadLetterLog:
         """Count dead letters."""
         if event.group not in self._groups:
             self._groups[event.group] = now, None
-            _say_dead(event)
+            _log_dead(event)
             return
         since, more = self._groups[event.group]
         records = event.records + (more.records if more is not None else 0)
@@ -322,10 +322,10 @@ class DeadLetterLog:
                 del self._groups[group]
             else:
                 self._groups[group] = now, None
-                _say_dead(more, "more ")
+                _log_dead(more, "more ")
 
 
-def _say_dead(event: RecordsDied, more: str = "") -> None:
+def _log_dead(event: RecordsDied, more: str = "") -> None:
     named = event.deaths[:_NAMED]
     names = ", ".join([format_place(death.topic, death.partition, death.offset) for death in named])
     traces = [death.context.trace_id for death in named if death.context is not None]

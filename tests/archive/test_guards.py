@@ -32,8 +32,8 @@ def real(request):
 
 def pretend(cluster, **changes):
     """Make the archive's code see a configuration as a promotion or a recovery leaves it."""
-    stock = cluster.leader[Archive].standing
-    cluster.leader[Archive].standing = lambda: (replace(stock()[0], **changes), stock()[1])
+    stock = cluster.leader[Archive].ownership_rows
+    cluster.leader[Archive].ownership_rows = lambda: (replace(stock()[0], **changes), stock()[1])
 
 
 def traces(cluster):
@@ -79,7 +79,7 @@ def test_a_parent_passes_on_its_objects_and_its_take_over_only_once_it_is_fenced
 
 def test_a_recovered_copy_changes_no_object_and_no_trace(real, monkeypatch):
     pretend(real, history=b"new")
-    recovered, before = real.leader[Archive].standing()[0], dict(real.bucket.objects)
+    recovered, before = real.leader[Archive].ownership_rows()[0], dict(real.bucket.objects)
     monkeypatch.setattr("holdfast.rpc.features.archive.cleaning.applied_configuration", lambda _: recovered)
     real.at_leader(real.leader[Archive].twins.leave_trace("copy"))
     real.publish([b"copy"])

@@ -139,8 +139,8 @@ def test_a_copy_that_mounts_the_archive_at_another_path_still_finds_the_original
 @pytest.mark.parametrize(("traces", "runs"), [(2, False), (8, True)])
 def test_a_parent_that_was_declared_gone_is_a_twin_if_it_keeps_leaving_traces(keep, traces, runs):
     child = keep(archiving())
-    stock, parents = child.leader[Archive].standing, (Mock(Parent, history=b"old"),)
-    child.leader[Archive].standing = lambda: (replace(stock()[0], parents=parents), stock()[1])
+    stock, parents = child.leader[Archive].ownership_rows, (Mock(Parent, history=b"old"),)
+    child.leader[Archive].ownership_rows = lambda: (replace(stock()[0], parents=parents), stock()[1])
     child.leader[Archive].cleaner._delete_after_us = 0
     child.limit(retention_ms=1)
     for number in range(traces):

@@ -9,7 +9,7 @@ import pytest
 
 from holdfast.errors import OverloadedError, UnavailableError
 from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.services.publish.publish_stream import Flow, Incoming
+from holdfast.rpc.services.publish.publish_stream import Incoming, StreamWindow
 from holdfast.rpc.settings import Limits
 
 
@@ -104,7 +104,7 @@ async def test_a_stream_keeps_room_for_its_next_request_and_gives_it_back() -> N
     async def none() -> AsyncIterator[bytes]:
         yield b"gRPC's iterator is left alone"
 
-    incoming, flow = Incoming(none(), Context(), admission), Flow(Limits())
+    incoming, flow = Incoming(none(), Context(), admission), StreamWindow(Limits())
     sent.put_nowait(b"a" * 30)
     assert await incoming.next(flow) == b"a" * 30
     await incoming.admit(30)

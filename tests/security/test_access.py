@@ -26,7 +26,7 @@ from holdfast.rpc.access.identify import Identifier, passed_on
 from holdfast.rpc.access.policy import ADMINISTER, Need, Policy, refusal
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.access.tokens import TokenBook
-from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port, as_told, at_port
+from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port, at_callers_port, at_port
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.services.admin.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
@@ -131,7 +131,7 @@ def test_addresses_are_of_the_callers_port() -> None:
     assert at_port("h:7450", Port.CERTIFICATE) == "h:7453"
     assert at_port("[::1]:7450", Port.TLS) == "[::1]:7452"
     assert at_port("", Port.TLS) == ""
-    assert as_told("h:7450") == "h:7450"
+    assert at_callers_port("h:7450") == "h:7450"
 
 
 async def test_grants_count_as_soon_as_they_are_in_the_log() -> None:

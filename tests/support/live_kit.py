@@ -411,7 +411,7 @@ class Client:
             self.error = session.ended
             self.disconnect()
             return True
-        if session.willing:
+        if session.accepts_records:
             with self.world.store.read() as reader:
                 fetched = leader.fetch(reader, session, ROOM)
             if fetched is not None:
@@ -442,7 +442,7 @@ class Client:
     def _take(self, fetched: Fetched) -> None:
         group = self.world.group
         for flow, slices in fetched.whole:
-            slot = group.state.partitions.by_key[flow.key].slot
+            slot = group.state.partitions.by_key[flow.key].alias
             for it in slices:
                 batch = decode_batch(it.data)
                 for offset in range(it.first, it.last + 1):
@@ -451,7 +451,7 @@ class Client:
                     self._get(flow.topic, flow.key[1], offset, slot, fetched.lease, 0, batch.values[at], keys)
         for picked in fetched.sparse:
             batch = decode_batch(picked.batch)
-            slot = group.state.partitions.by_key[picked.flow.key].slot
+            slot = group.state.partitions.by_key[picked.flow.key].alias
             for i, offset in enumerate(picked.offsets):
                 attempts = picked.attempts[i] if picked.attempts else 0
                 key = batch.keys[i] if batch.has_keys else b""

@@ -10,7 +10,7 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
-from holdfast.cluster.delivery.fetching.suspects import Search
+from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import FlowEvent
@@ -232,7 +232,7 @@ class OneGroup:
     def __init__(self, definition: Definition) -> None:
         self.definition = definition
         self.settings = DeliverySettings(credit_linger=0.0)
-        self.search = Search()
+        self.search = SuspectSearch()
         self.skips = SimpleNamespace(judges=lambda flow, state: False)
         self.flows: dict[int, Flow] = {}
         self.owners: dict[int, Holder] = {}
@@ -254,7 +254,7 @@ class OneGroup:
             return [flow for number, flow in self.flows.items() if self.owners.get(number) is holder]
         return list(self.flows.values())
 
-    def tell(self, event: FlowEvent) -> None:
+    def queue_event(self, event: FlowEvent) -> None:
         self.effects.append(event)
 
 

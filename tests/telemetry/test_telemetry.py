@@ -127,8 +127,8 @@ def test_events_and_gauges_reach_the_prometheus_text() -> None:
 def test_outcomes_of_records_are_counted_per_group() -> None:
     made = start(prometheus="127.0.0.1:0")
     try:
-        made.sink(delivery.RecordsHeard("billing", 5, 2))
-        made.sink(delivery.RecordsHeard("billing", 1))
+        made.sink(delivery.OutcomesReceived("billing", 5, 2))
+        made.sink(delivery.OutcomesReceived("billing", 1))
         for number, cause in ((10, "nack"), (13, "rejected"), (14, "parked")):
             made.sink(delivery.RecordsCharged("billing", cause, number))
         made.sink(delivery.RecordsReturned("billing", "silence", 11))

@@ -22,7 +22,7 @@ _SWEEP = 0.2
 #: Seconds, less than a step of a simulation.
 _AFTER = 0.0005
 
-_Place = tuple[str, int]
+_PartitionId = tuple[str, int]
 
 
 class Ownership(NamedTuple):
@@ -66,7 +66,7 @@ class _Judge:
     ) -> None:
         self._group = group
         self._findings = findings
-        self._hooks: dict[_Place, list[Hooked]] = defaultdict(list)
+        self._hooks: dict[_PartitionId, list[Hooked]] = defaultdict(list)
         for hook in hooks:
             self._hooks[hook.topic, hook.partition].append(hook)
         self._calls = calls
@@ -99,12 +99,12 @@ class _Judge:
                     if (flow.topic, flow.partition) == place:
                         self._state(flow, ownerships)
 
-    def _add(self, promise: str, place: _Place, what: str, at: float) -> None:
+    def _add(self, promise: str, place: _PartitionId, what: str, at: float) -> None:
         self._findings.add(promise, f"group {self._group.name} at {place[0]}/{place[1]}: {what}", at)
 
     # -- within one program --------------------------------------------------------------------
 
-    def _ownerships(self, place: _Place, hooks: list[Hooked]) -> list[Ownership]:
+    def _ownerships(self, place: _PartitionId, hooks: list[Hooked]) -> list[Ownership]:
         """*hooks-around*, first part: hooks of one program come in pairs, one after another."""
         found: list[Ownership] = []
         came: Hooked | None = None
@@ -131,7 +131,7 @@ class _Judge:
             found.append(Ownership(came, None))
         return found
 
-    def _around(self, place: _Place, program: str, ownerships: list[Ownership]) -> None:
+    def _around(self, place: _PartitionId, program: str, ownerships: list[Ownership]) -> None:
         """*hooks-around*: nothing of a partition is handled but between its two hooks.
 
         One that has to go at last goes with its calls under way; so does one that
@@ -173,7 +173,7 @@ class _Judge:
             return True  # it had let go, and a record came that was settled for it before
         return self._cut_off(ownership, went.began)
 
-    def _called(self, place: _Place, ownership: Ownership, by: float) -> set[int]:
+    def _called(self, place: _PartitionId, ownership: Ownership, by: float) -> set[int]:
         """The records of an ownership that its handler was called with."""
         return {
             spot[2]
@@ -202,7 +202,7 @@ class _Judge:
         within = 0.0 if ownership.went is None else ownership.went.within
         return asked is not None and at >= asked + within - _UNHEARD - SLACK
 
-    def _apart(self, place: _Place, hooks: list[Hooked], ownerships: list[Ownership]) -> None:
+    def _apart(self, place: _PartitionId, hooks: list[Hooked], ownerships: list[Ownership]) -> None:
         """*hooks-apart*: who gets a partition begins when whoever had it has put away what it kept.
 
         Unless that one was cut off, or took too long.

@@ -8,12 +8,12 @@ from holdfast.chaos.checker.delivery_events import FlowAtRest, LagRead
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import Log, View
 
-_Place = tuple[str, str, int]
+_GroupPartition = tuple[str, str, int]
 
 
 def check(view: View, findings: Findings) -> None:
     """All nodes against each other."""
-    rests: dict[_Place, list[FlowAtRest]] = defaultdict(list)
+    rests: dict[_GroupPartition, list[FlowAtRest]] = defaultdict(list)
     nodes: dict[str, None] = {}
     for rest in view.of(FlowAtRest):
         rests[rest.group, rest.topic, rest.partition].append(rest)
@@ -23,7 +23,7 @@ def check(view: View, findings: Findings) -> None:
     _lag(view, rests, findings)
 
 
-def _same(place: _Place, held: list[FlowAtRest], nodes: list[str], findings: Findings) -> None:
+def _same(place: _GroupPartition, held: list[FlowAtRest], nodes: list[str], findings: Findings) -> None:
     """*group-replicas*: at rest every node holds the same of every group.
 
     A node that differs goes on differently when it leads: it hands out what is
@@ -48,7 +48,7 @@ def _shown(what: object) -> str:
     return text if len(text) <= 120 else f"{text[:117]}..."
 
 
-def _lag(view: View, rests: dict[_Place, list[FlowAtRest]], findings: Findings) -> None:
+def _lag(view: View, rests: dict[_GroupPartition, list[FlowAtRest]], findings: Findings) -> None:
     """*lag-wrong*: two nodes that have applied the same index say the same lag; at rest it is the true one.
 
     It is a function of what is applied, and exact: every broker can be asked.

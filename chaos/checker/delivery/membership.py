@@ -9,7 +9,7 @@ from holdfast.chaos.checker.delivery.timeline import Group
 from holdfast.chaos.checker.delivery_events import Reshaped
 from holdfast.chaos.checker.history import Outcome
 from holdfast.chaos.checker.promises import Findings
-from holdfast.chaos.checker.view import Place, View
+from holdfast.chaos.checker.view import PartitionId, View
 
 
 def check(view: View, groups: list[Group], findings: Findings) -> None:
@@ -37,7 +37,7 @@ def _shapes(group: Group, findings: Findings) -> None:
             _moves(group, before, shape, findings)
 
 
-def _owners(shape: Reshaped) -> dict[Place, str]:
+def _owners(shape: Reshaped) -> dict[PartitionId, str]:
     """Partitions that somebody owns who is a member."""
     members = set(shape.members)
     return {(o.topic, o.partition): o.member for o in shape.owners if o.member in members}
@@ -69,7 +69,7 @@ def _moves(group: Group, before: Reshaped, after: Reshaped, findings: Findings) 
     )
 
 
-def surplus(members: set[str], places: set[Place], owners: dict[Place, str]) -> int:
+def surplus(members: set[str], places: set[PartitionId], owners: dict[PartitionId, str]) -> int:
     """How many partitions have to leave their owner before everybody has the same number, or one more.
 
     The larger shares go to those that have most.

@@ -22,7 +22,7 @@ _CLAIM = object()
 _AFTER = 0.0005
 
 
-class _Place:
+class _RecordState:
     """Where a record is: with a session, settled by one, or back in the queue."""
 
     __slots__ = ("session", "state")
@@ -43,7 +43,7 @@ class _PartitionQueue:
     def __init__(self, flow: Flow, findings: Findings) -> None:
         self._flow = flow
         self._findings = findings
-        self._places: dict[int, _Place] = {}
+        self._places: dict[int, _RecordState] = {}
         self._back: list[int] = []
         self._fresh = flow.start
         self._open: dict[str, set[int]] = defaultdict(set)
@@ -195,7 +195,7 @@ class _PartitionQueue:
     def _move(self, offset: int, state: str, session: str) -> None:
         place = self._places.get(offset)
         if place is None:
-            place = self._places[offset] = _Place(state, session)
+            place = self._places[offset] = _RecordState(state, session)
         elif place.state == _OPEN:
             self._open[place.session].discard(offset)
         place.state, place.session = state, session

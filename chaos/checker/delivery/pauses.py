@@ -19,7 +19,7 @@ from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.groups import Covered
 from holdfast.chaos.checker.history import Keyed, Outcome, Publish
 from holdfast.chaos.checker.promises import Findings
-from holdfast.chaos.checker.view import Place, View
+from holdfast.chaos.checker.view import PartitionId, View
 
 #: When a record was certainly in its partition, and its offset.
 Landed = list[tuple[float, int]]
@@ -28,9 +28,9 @@ Landed = list[tuple[float, int]]
 PATIENCE = 5.0
 
 
-def landings(view: View) -> dict[Place, Landed]:
+def landings(view: View) -> dict[PartitionId, Landed]:
     """What partitions were told to hold; of a topic that was deleted, before that."""
-    found: dict[Place, Landed] = defaultdict(list)
+    found: dict[PartitionId, Landed] = defaultdict(list)
     published: list[Publish | Keyed] = [*view.by_value.values(), *view.keyed_by_value.values()]
     for one in published:
         if one.outcome is not Outcome.OK or one.partition is None or one.offset is None or one.ended is None:
@@ -41,7 +41,7 @@ def landings(view: View) -> dict[Place, Landed]:
 
 
 def check(
-    landed: dict[Place, Landed], group: Group, conditions: Conditions | None, findings: Findings
+    landed: dict[PartitionId, Landed], group: Group, conditions: Conditions | None, findings: Findings
 ) -> None:
     """Every partition by itself; a history without an end is judged up to its last event.
 

@@ -9,7 +9,7 @@ from itertools import islice, repeat, takewhile
 from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
-from holdfast.cluster.delivery.fetching.suspects import Search, Suspect
+from holdfast.cluster.delivery.fetching.suspects import Suspect, SuspectSearch
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import Slice
@@ -72,7 +72,7 @@ class Delivering(Protocol):
     """Describes the parts of a group that the scheduler uses."""
 
     @property
-    def search(self) -> Search:
+    def search(self) -> SuspectSearch:
         """Return the state of the search for a record that kills members."""
         ...
 
@@ -96,7 +96,7 @@ class Delivering(Protocol):
         """Return the flows that may serve a member now, in a stable order; idle flows may be left out."""
         ...
 
-    def tell(self, event: FlowEvent) -> None:
+    def queue_event(self, event: FlowEvent) -> None:
         """Queue an event for later. It comes during a fetch, so flows and members must not change."""
         ...
 
@@ -159,7 +159,7 @@ class Selection:
                     if state := partitions.read_state(self._reader, *flow.key):
                         flow.learn_keys(partial(self._cache.at, self._reader, *flow.key), state.start_offset)
                 except NotLoadedError as miss:
-                    self._group.tell(Cold(flow, miss.chunk))
+                    self._group.queue_event(Cold(flow, miss.chunk))
                     waiting.add(flow.key)
         if not waiting:
             return flows
@@ -202,7 +202,7 @@ class Selection:
                     self._pick_one(it.flow, it.offset)
                     search.add(holder, it, self._now, self._stamp_us)
             except NotLoadedError as miss:
-                self._group.tell(Cold(it.flow, miss.chunk))
+                self._group.queue_event(Cold(it.flow, miss.chunk))
             except DamagedRowError:
                 if not self._retries:
                     raise
@@ -265,7 +265,7 @@ class Selection:
                 while has_more and holder.in_flight < enough and self._left > 0:
                     has_more = self._lease_retry(flow, rivals)
             except NotLoadedError as miss:
-                self._group.tell(Cold(flow, miss.chunk))
+                self._group.queue_event(Cold(flow, miss.chunk))
             except DamagedRowError:
                 if not self._fetched.records and not self._retries:
                     raise
@@ -305,7 +305,7 @@ class Selection:
                     withheld = self._withhold(flows[at])
                     self._from(flows[at])
             except NotLoadedError as miss:
-                self._group.tell(Cold(flows[at], miss.chunk))
+                self._group.queue_event(Cold(flows[at], miss.chunk))
             except DamagedRowError:
                 if not self._fetched.records and not self._retries:
                     raise
@@ -365,12 +365,12 @@ class Selection:
             return False
         state = partitions.read_state(self._reader, *flow.key)
         if state is None:
-            self._group.tell(Vanished(flow))
+            self._group.queue_event(Vanished(flow))
             return False
         before = flow.window.floor
         if state.start_offset > before and flow.stop > before:
             flow.raise_floor(min(state.start_offset, flow.stop))
-            self._group.tell(Trimmed(flow, before, flow.window.floor))
+            self._group.queue_event(Trimmed(flow, before, flow.window.floor))
         if state.rewrites.changed_at:
             # The member fetches again, because it may have been reserved for a suspect that is gone now.
             self._came_to_due |= self._skips.pass_removed(self._reader, flow, state, self._now)
@@ -400,10 +400,10 @@ class Selection:
             ):
                 self._run(flow, front)
         if flow.dying:
-            self._group.tell(Exhausted(flow))
+            self._group.queue_event(Exhausted(flow))
         flow.at_end = flow.cursor >= self._end  # This fetch may have leased the last record.
         if flow.pause_changed():
-            self._group.tell(PauseChanged(flow, flow.pause))
+            self._group.queue_event(PauseChanged(flow, flow.pause))
 
     # -- picks --------------------------------------------------------------
 

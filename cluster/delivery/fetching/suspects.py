@@ -50,7 +50,7 @@ class _Held:
         self.of_flow[suspect.key] += 1
 
 
-class Search:
+class SuspectSearch:
     """Tracks the suspects that a group's members hold, and those that they have settled.
 
     Attributes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.group import blame, lease_recovery, messages
 from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.join_queue import JoinQueue
@@ -22,7 +22,7 @@ _JOIN_AGAIN = "join again, and name the records that you are processing"
 _TOO_LONG = "the worker held this record for more than {} ms"
 
 
-class Admission:
+class MemberAdmission:
     """Handles the joins, departures and lease timeouts of a group's members.
 
     Args:
@@ -36,7 +36,7 @@ class Admission:
     def __init__(
         self,
         state: GroupState,
-        progress: Progress,
+        progress: FlowProgress,
         notifications: Notifications,
         sending: Sending,
         since: float,
@@ -141,13 +141,13 @@ class Admission:
         with state.context.read() as reader:
             missed = self._progress.warn_of_missed(reader)
         session.welcomed = session.assignment_due = True
-        self._sending.spreading.note_places(session)
-        session.tell(welcome=messages.welcome(session, state.definition, kept))
+        self._sending.spreading.note_free_slots(session)
+        session.send(welcome=messages.welcome(session, state.definition, kept))
         # This warning arose when the start offsets were chosen, before any member could be sent it.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
-            session.tell(notice=state.notice)
+            session.send(notice=state.notice)
         if missed is not None:
-            session.tell(notice=missed)
+            session.send(notice=missed)
 
     def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""

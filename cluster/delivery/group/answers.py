@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 
 from holdfast.cluster.delivery.events import GroupRebalanced, OffsetsCommitted, RecordsCharged, RecordsDied
-from holdfast.cluster.delivery.group.admission import Admission
+from holdfast.cluster.delivery.group.admission import MemberAdmission
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
 from holdfast.cluster.delivery.group.loading import Loading
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.proposing import Proposing
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
@@ -42,7 +42,7 @@ _CAUSES: dict[log_pb2.RetryCause, str] = {
 }
 
 
-class Answers:
+class ProposalOutcomes:
     """Handles the outcome of each proposal: applied, refused, not done, or unknown.
 
     Attributes:
@@ -55,9 +55,9 @@ class Answers:
         state: GroupState,
         settling: Settling,
         notifications: Notifications,
-        progress: Progress,
+        progress: FlowProgress,
         dead_lettering: DeadLettering,
-        admission: Admission,
+        admission: MemberAdmission,
         loading: Loading,
         proposing: Proposing,
         outcomes: UnknownOutcomes,
@@ -202,11 +202,11 @@ class Answers:
                     made.append(charge)
             self._progress.end_exhausted(partition, now)
             if moved:
-                self._notifications.tell_committed(partition)
+                self._notifications.notify_committed(partition)
         self.settling.settled()
         self.refusals = 0
         self._dead_lettering.look_for_room(found=it.has_letters)
-        self.state.context.tell(OffsetsCommitted(self.state.name, len(it.portions), now - it.began))
+        self.state.context.report(OffsetsCommitted(self.state.name, len(it.portions), now - it.began))
         self._report(made, now)
         if it.charges:
             self._notifications.wake()
@@ -215,13 +215,13 @@ class Answers:
         causes = Counter(_CAUSES[charge.cause] for charge in charges if charge.cause in _CAUSES)
         causes.update("postponed" for it in charges if _CAUSES.get(it.cause) == "nack" and it.is_postponed)
         for cause, records in causes.items():
-            self.state.context.tell(RecordsCharged(self.state.name, cause, records))
+            self.state.context.report(RecordsCharged(self.state.name, cause, records))
         failed = sum(charge.cause in _CAUSES and not (charge.dead or charge.by_filter) for charge in charges)
         self._progress.count_returned(Cause.FAILURE, failed, now)
         dead = [charge for charge in charges if charge.dead]
         if dead:
             deaths = tuple([charge.death for charge in dead if charge.death is not None])
-            self.state.context.tell(
+            self.state.context.report(
                 RecordsDied(self.state.name, len(dead), self.state.definition.dead_letter_topic, deaths)
             )
 
@@ -261,7 +261,7 @@ class Answers:
                 moved,
                 timed_out,
             )
-            state.context.tell(event)
+            state.context.report(event)
         state.rebalance_due = True
         self._admission.seat(opened=bool(op.open), now=now)
 

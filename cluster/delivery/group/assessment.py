@@ -162,7 +162,7 @@ def _runs_settled_records(group: LiveGroup, topic: str, now: float) -> bool:
     return group.state.definition.semantics == Semantics.AT_MOST_ONCE and any(
         now - it.holder.handouts.last_outcome <= _allowed_seconds(group, it.holder)
         for it in _readers(group, topic)
-        if it.willing and not it.holder.takes
+        if it.accepts_records and not it.holder.takes
     )
 
 
@@ -172,10 +172,10 @@ def _readers(group: LiveGroup, topic: str) -> Iterator[Session]:
 
 def _is_held_back(group: LiveGroup, topic: str, now: float) -> bool:
     """Tell whether a topic's records wait on purpose: for a limit, or because their readers have paused."""
-    if group.sending.rate_limit.is_used_up(now) and any(it.willing for it in _readers(group, topic)):
+    if group.sending.rate_limit.is_used_up(now) and any(it.accepts_records for it in _readers(group, topic)):
         return True
     if group.state.partitions.limits.waiting and any(
-        it.willing and it.holder.takes for it in _readers(group, topic)
+        it.accepts_records and it.holder.takes for it in _readers(group, topic)
     ):
         return True
     # A handler pauses only when it is in trouble, and a member that holds records may just be full.

@@ -25,7 +25,7 @@ class Claim:
 
     Attributes:
         settle: the records, with the fences of their partitions.
-        partitions: where the records are, and the slot by which the member knows each.
+        partitions: where the records are, and the alias by which the member knows each.
         floors: the floors that the log has stored with the transaction, if its result names them.
         renounced: the member does not want the records back, whatever the outcome.
     """
@@ -66,7 +66,7 @@ class Claim:
     def _take_back(self, partition: GroupPartition, *, refused: bool) -> None:
         """End the claim in a partition; the records return to the member if it still has and wants them."""
         holder = self.session.holder
-        stays = not (holder.gone or self.renounced) and partition.slot == self.partitions[partition]
+        stays = not (holder.gone or self.renounced) and partition.alias == self.partitions[partition]
         partition.flow.take_back(self.holder, holder if stays else None, refused=refused)
 
 
@@ -102,7 +102,7 @@ def _lend(handler: SettleHandler, claim: Claim, item: bus_pb2.OffsetRuns) -> Non
     if refused:
         raise _error(claim, partition, refused[0])
     lender.handouts.restart(item.lease, handler.now)
-    claim.partitions[partition] = partition.slot
+    claim.partitions[partition] = partition.alias
 
 
 def _name(claim: Claim, handler: SettleHandler) -> None:

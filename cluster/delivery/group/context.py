@@ -130,7 +130,7 @@ class GroupContext:
         self.looks_at = max(now, self.looks_at + pause)
         return self.looks_at
 
-    def tell(self, event: object) -> None:
+    def report(self, event: object) -> None:
         """Emit an event."""
         if self.emit is not None:
             self.emit(event)

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from holdfast.cluster.delivery.group.failed_deletions import FailedDeletions
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.settling.pending import Charge
@@ -33,7 +33,7 @@ class DeadLettering:
         self,
         state: GroupState,
         settling: Settling,
-        progress: Progress,
+        progress: FlowProgress,
         notifications: Notifications,
         skipping: Skipping,
     ) -> None:
@@ -84,7 +84,7 @@ class DeadLettering:
             if charge.dead and partition is not None and partition.no_room is None:
                 partition.no_room = charge.offset
                 self._waiting[partition] = None
-                self._notifications.tell_room(partition)
+                self._notifications.notify_disk_space(partition)
 
     def look_for_room(self, *, found: bool = False) -> None:
         """Resume the partitions whose dead letter no longer waits for disk space, or all if ``found``."""
@@ -95,4 +95,4 @@ class DeadLettering:
                     del self._waiting[partition]
                     partition.no_room = None
                     if self._state.partitions.get(partition.key) is partition:
-                        self._notifications.tell_room(partition)
+                        self._notifications.notify_disk_space(partition)

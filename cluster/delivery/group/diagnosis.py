@@ -110,11 +110,11 @@ def _find_bottleneck(
         prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members)
     found.waiting = max(found.lag - work.in_flight + prefetched, 0)
     waiting = {
-        place.key: lags.get(place.key, 0) - (place.leased if prefetched else _held(place))
-        for place in group.state.partitions
+        each.key: lags.get(each.key, 0) - (each.leased if prefetched else _held(each))
+        for each in group.state.partitions
     }
-    behind = [place for place in group.state.partitions if waiting[place.key] > 0]
-    behind.sort(key=lambda place: -waiting[place.key])
+    behind = [each for each in group.state.partitions if waiting[each.key] > 0]
+    behind.sort(key=lambda each: -waiting[each.key])
     found.paused_members = sum(it.paused for it in members)
     found.open_breakers = sum(it.breaker_is_open for it in members)
     if found.lag and _judge_failures(found, reader, group, now):
@@ -173,16 +173,16 @@ def _judge_owned(
     owner = group.state.members.sessions.get(last.owner)
     waits_for = None if last.leased else _first_that_waits(last)
     if waits_for is not None or owner is None or not owner.holder.in_flight:
-        _tell(found, reader, group, waits_for, behind)
+        _describe_cause(found, reader, group, waits_for, behind)
         return
-    if not last.leased or sum(place.owner == last.owner for place in behind) > owner.hello.concurrency:
+    if not last.leased or sum(each.owner == last.owner for each in behind) > owner.hello.concurrency:
         found.bottleneck = groups_pb2.BOTTLENECK_WORKERS
         return
     found.bottleneck = groups_pb2.BOTTLENECK_PARTITIONS
     found.place.topic, found.place.partition = last.flow.topic, last.key[1]
     key = _common_key(reader, last)
     if key is not None:
-        _tell(found, reader, group, key, behind)
+        _describe_cause(found, reader, group, key, behind)
 
 
 def _judge_shared(
@@ -191,11 +191,11 @@ def _judge_shared(
     """Find the bottleneck of a keyed or unordered group, whose members share all partitions."""
     key = _largest_key(behind)
     stamp_us = group.state.context.stamp_us()
-    if not _are_busy(found) or sum(_blocked(place, stamp_us) for place in behind) >= found.waiting:
+    if not _are_busy(found) or sum(_blocked(each, stamp_us) for each in behind) >= found.waiting:
         limited = _largest_tenant(behind, set(group.state.partitions.limits.waiting))
         causes = [limited, key, *map(_first_that_waits, behind)]
         largest = max((it for it in causes if it is not None), key=lambda it: it.records, default=None)
-        _tell(found, reader, group, largest, behind)
+        _describe_cause(found, reader, group, largest, behind)
         return
     fair, by_key = group.state.definition.fair_by, group.state.definition.ordering == Ordering.KEY
     most = _largest_tenant(behind, None) if fair else _common_key(reader, behind[0])
@@ -204,11 +204,11 @@ def _judge_shared(
         key = most._replace(bottleneck=groups_pb2.BOTTLENECK_KEY)
     # One key takes as long as its records, one after the other; all others, shared out among the handlers.
     if key is not None and key.records * found.handlers >= found.waiting > found.handlers:
-        _tell(found, reader, group, key, behind)
+        _describe_cause(found, reader, group, key, behind)
         return
     found.bottleneck = groups_pb2.BOTTLENECK_WORKERS
     if most is not None and 2 * most.records > found.waiting > found.handlers:
-        _tell(found, reader, group, most._replace(bottleneck=groups_pb2.BOTTLENECK_WORKERS), behind)
+        _describe_cause(found, reader, group, most._replace(bottleneck=groups_pb2.BOTTLENECK_WORKERS), behind)
 
 
 def _are_busy(found: groups_pb2.Diagnosis) -> bool:
@@ -245,8 +245,8 @@ def _largest_tenant(behind: list[GroupPartition], among: set[int] | None) -> _Ca
     if not records:
         return None
     number, count = records.most_common(1)[0]
-    place, flow, offset = places[number]
-    return _Cause(count, groups_pb2.BOTTLENECK_TENANT_LIMIT, place, offset, flow.fair_by)
+    partition, flow, offset = places[number]
+    return _Cause(count, groups_pb2.BOTTLENECK_TENANT_LIMIT, partition, offset, flow.fair_by)
 
 
 def _largest_key(behind: list[GroupPartition]) -> _Cause | None:
@@ -268,7 +268,7 @@ def _largest_key(behind: list[GroupPartition]) -> _Cause | None:
 def _first_that_waits(partition: GroupPartition) -> _Cause | None:
     """Find the record that pauses a partition, or else one that is parked or waits for a retry."""
     flow, record = partition.flow, groups_pb2.BOTTLENECK_RECORD
-    pause = flow.standing()
+    pause = flow.current_pause()
     if pause is not None:
         # A key that has most of what may be read ahead is the cause rather than its first record.
         return _Cause(max(1, flow.max_unacked // 2), record, partition, pause.offset)
@@ -305,7 +305,7 @@ def _common_key(reader: Reader, partition: GroupPartition) -> _Cause | None:
 # -- the answer ---------------------------------------------------------------
 
 
-def _tell(
+def _describe_cause(
     found: groups_pb2.Diagnosis,
     reader: Reader,
     group: LiveGroup,
@@ -315,7 +315,7 @@ def _tell(
     """Write a cause into the diagnosis; None: nothing blocks the records."""
     if cause is None:
         asking = any(
-            session.willing and session.holder.takes
+            session.accepts_records and session.holder.takes
             for partition in behind
             for session in group.state.sessions_of(partition)
         )

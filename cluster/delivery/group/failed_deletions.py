@@ -99,7 +99,7 @@ class FailedDeletions:
     def report(self, topic: str, charge: Charge, now: float) -> None:
         """Count a skipped deletion, and warn in the logs of the broker and of the members."""
         state = self._state
-        state.context.tell(RecordsSkipped(state.name, "failed_deletion", 1))
+        state.context.report(RecordsSkipped(state.name, "failed_deletion", 1))
         if now < self._warn_at:
             return
         self._warn_at = now + _WARN_EVERY

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.settle_handler import NACK_CAUSES
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -60,7 +60,7 @@ class Handled(NamedTuple):
 def settle_late(
     state: GroupState,
     settling: Settling,
-    progress: Progress,
+    progress: FlowProgress,
     handled: Iterable[Handled],
     receipt: Receipt,
     now: float,

@@ -34,8 +34,8 @@ from collections.abc import Iterable, Sequence
 
 from holdfast.cluster.delivery.events import RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.admission import Admission
-from holdfast.cluster.delivery.group.answers import Answers
+from holdfast.cluster.delivery.group.admission import MemberAdmission
+from holdfast.cluster.delivery.group.answers import ProposalOutcomes
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.delivery.group.context import GroupContext, Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
@@ -43,7 +43,7 @@ from holdfast.cluster.delivery.group.late_acks import Handled, settle_late
 from holdfast.cluster.delivery.group.loading import Loading
 from holdfast.cluster.delivery.group.look_ahead import LookAhead
 from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.proposing import Proposing
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.settle_handler import Acks
@@ -73,13 +73,13 @@ class LiveGroup:
             name, context.limits, settings.settle_delay, settings.commit_delay
         )
         self.notifications = notifications = Notifications(state)
-        self.progress = progress = Progress(state, settling, notifications)
+        self.progress = progress = FlowProgress(state, settling, notifications)
         self.sending = sending = Sending(state, settling, progress, notifications)
         letters = DeadLettering(state, settling, progress, notifications, sending.skipping)
         self.dead_lettering = letters
         self.acks = Acks(state, settling, progress, sending)
         self.look_ahead = LookAhead(state, progress, notifications, sending.skipping)
-        self.admission = admission = Admission(state, progress, notifications, sending, since)
+        self.admission = admission = MemberAdmission(state, progress, notifications, sending, since)
         self._outcomes, self._backoff = outcomes, backoff = UnknownOutcomes(), Backoff()
         self.transactions = transactions = Transactions(state, settling, progress, notifications, outcomes)
         self.loading = loading = Loading(
@@ -88,7 +88,7 @@ class LiveGroup:
         self.proposing = proposing = Proposing(
             state, settling, notifications, letters, admission, loading, outcomes, backoff
         )
-        self.answers = Answers(
+        self.answers = ProposalOutcomes(
             state,
             settling,
             notifications,
@@ -176,7 +176,7 @@ class LiveGroup:
     def hear(self, session: Session, now: float) -> None:
         """Renew a member's leases; every message counts as a heartbeat."""
         session.renewed = now
-        self.sending.spreading.note_places(session)
+        self.sending.spreading.note_free_slots(session)
         if session.silent:
             session.silent = False
             self.state.keep(session, keeps=session.hello.lets_go)
@@ -215,17 +215,17 @@ class LiveGroup:
             session.holder.share.has_paused = True
         self.notifications.wake()
 
-    def let_go(self, session: Session, slots: Sequence[int], now: float) -> None:
+    def let_go(self, session: Session, aliases: Sequence[int], now: float) -> None:
         """Release partitions for handover: their owner has finished cleaning up.
 
         Raises:
-            InvalidArgumentError: the member names more slots than a group can have.
+            InvalidArgumentError: the member names more aliases than a group can have.
         """
         self.hear(session, now)
-        if len(slots) > self.state.context.settings.max_partitions_per_group:
+        if len(aliases) > self.state.context.settings.max_partitions_per_group:
             raise InvalidArgumentError("let_go names too many slots", metadata={"field": "let_go.slots"})
-        for slot in slots:
-            partition = self.state.partitions.at(slot)
+        for alias in aliases:
+            partition = self.state.partitions.at(alias)
             if partition is not None and partition.owner == session.member:
                 partition.kept = False
                 self.progress.lease_ended(partition)
@@ -297,7 +297,9 @@ class LiveGroup:
         fetched = self.sending.next(reader, session, room, now)
         if fetched is not None and fetched.records:
             topic = (fetched.whole[0][0] if fetched.whole else fetched.sparse[0].flow).topic
-            self.state.context.tell(RecordsDelivered(self.state.name, topic, fetched.records, fetched.bytes))
+            self.state.context.report(
+                RecordsDelivered(self.state.name, topic, fetched.records, fetched.bytes)
+            )
         if self.state.definition.semantics == Semantics.AT_MOST_ONCE:
             # Records are settled before they are sent, and a handover may have waited for the delivery.
             self.proposing.propose_due(now)

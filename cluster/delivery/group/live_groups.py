@@ -175,9 +175,9 @@ class LiveGroups:
     def pause(self, session: Session, *, paused: bool, breaker: bool = False) -> None:
         self._of[session].pause(session, self._clock(), paused=paused, breaker=breaker)
 
-    def let_go(self, session: Session, slots: Sequence[int]) -> None:
+    def let_go(self, session: Session, aliases: Sequence[int]) -> None:
         group, now = self._of[session], self._clock()
-        group.let_go(session, slots, now)
+        group.let_go(session, aliases, now)
         self._after(group, now)
 
     def say_goodbye(self, session: Session) -> None:
@@ -215,20 +215,27 @@ class LiveGroups:
             return
         self._after(current, now)
 
-    def next_message(self, session: Session, *, news: bool = True) -> bus_pb2.SubscribeResponse | None:
+    def next_message(
+        self, session: Session, *, confirmations: bool = True
+    ) -> bus_pb2.SubscribeResponse | None:
         """Return the next control message for a member; these go before any delivery.
 
         Args:
-            news: include confirmed acks and committed offsets; False leaves them to ``carry_news``.
+            confirmations: include confirmed acks and committed offsets. If False, they wait for
+                ``attach_confirmations``.
         """
         group = self._of.get(session)
-        return session.take() if group is None else group.notifications.next_message(session, news=news)
+        return (
+            session.take()
+            if group is None
+            else group.notifications.next_message(session, confirmations=confirmations)
+        )
 
-    def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
+    def attach_confirmations(self, session: Session, delivery: bus_pb2.Delivery) -> None:
         """Attach a member's confirmed acks, committed offsets and ack interval to a delivery."""
         group = self._of.get(session)
         if group is not None:
-            group.notifications.carry_news(session, delivery)
+            group.notifications.attach_confirmations(session, delivery)
 
     def definition_for(self, session: Session) -> Definition:
         """Return the definition by which a member's next delivery would be fetched."""
@@ -285,16 +292,16 @@ class LiveGroups:
         group = self._of.get(session)
         return group is not None and group.sending.owes(session)
 
-    def slot_of(self, session: Session, key: PartitionKey) -> int:
-        """Return the slot by which a member knows a partition, or 0 if the group no longer reads it."""
+    def alias_of(self, session: Session, key: PartitionKey) -> int:
+        """Return the alias by which a member knows a partition, or 0 if the group no longer reads it."""
         group = self._of.get(session)
         partition = None if group is None else group.state.partitions.get(key)
-        return 0 if partition is None else partition.slot
+        return 0 if partition is None else partition.alias
 
-    def partition_at(self, session: Session, slot: int) -> GroupPartition | None:
-        """Return the partition that has this slot, or None if it has moved or is gone."""
+    def partition_at(self, session: Session, alias: int) -> GroupPartition | None:
+        """Return the partition that has this alias, or None if it has moved or is gone."""
         group = self._of.get(session)
-        return None if group is None else group.state.partitions.at(slot)
+        return None if group is None else group.state.partitions.at(alias)
 
     # -- what happens elsewhere ---------------------------------------------
 
@@ -320,7 +327,7 @@ class LiveGroups:
             error,
             extra={"group": group.name, "reason": error.reason},
         )
-        self._context.tell(GroupDiverged(group.name, error.reason))
+        self._context.report(GroupDiverged(group.name, error.reason))
         cut = UnavailableError(f"group {group.name!r} was reloaded after an internal error; join it again")
         return self._replace(group, cut, now)
 

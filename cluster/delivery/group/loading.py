@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from holdfast.cluster.delivery.group import stored_leases
-from holdfast.cluster.delivery.group.admission import Admission
+from holdfast.cluster.delivery.group.admission import MemberAdmission
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.replaying import Replaying, offer_of
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.transactions import Transactions
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.log.group_rows import (
-    FlowRows,
     GroupRows,
+    StoredFlow,
     missing_topics,
     read_group,
     read_topics,
@@ -54,9 +54,9 @@ class Loading:
         state: GroupState,
         settling: Settling,
         notifications: Notifications,
-        progress: Progress,
+        progress: FlowProgress,
         dead_lettering: DeadLettering,
-        admission: Admission,
+        admission: MemberAdmission,
         transactions: Transactions,
         outcomes: UnknownOutcomes,
         since: float,
@@ -134,7 +134,7 @@ class Loading:
         with state.context.read() as reader:
             self._progress.warn_of_missed(reader)
         self._dead_lettering.look_for_room()
-        state.partitions.stir()
+        state.partitions.mark_busy()
         self._admission.seat(opened=True, now=now)
         if state.broken is not None:
             self._admission.close(state.broken)
@@ -293,7 +293,7 @@ class Loading:
                     state.give(partition, row.owner)
                 if moved:
                     # The answer that would have reported this floor is lost or late.
-                    self._notifications.tell_committed(partition)
+                    self._notifications.notify_committed(partition)
             partition.flow.restart = row.restart
             partition.flow.lost = partition.flow.lost or row.lost
             self._progress.end_exhausted(partition, now)
@@ -312,7 +312,7 @@ class Loading:
         )
         self._settling.forget(lambda key: key not in fenced, error)
 
-    def _take_fenced(self, partition: GroupPartition, row: FlowRows) -> None:
+    def _take_fenced(self, partition: GroupPartition, row: StoredFlow) -> None:
         """Reset a partition to its rows after a seek or a change of owner."""
         partition.flow.seek(row.floor)
         partition.flow.fence = row.fence

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import read_tenants
@@ -31,7 +31,7 @@ class LookAhead:
     """Reads ahead in the partitions of one group."""
 
     def __init__(
-        self, state: GroupState, progress: Progress, notifications: Notifications, skipping: Skipping
+        self, state: GroupState, progress: FlowProgress, notifications: Notifications, skipping: Skipping
     ) -> None:
         self._skipping = skipping
         self._state = state
@@ -60,10 +60,10 @@ class LookAhead:
             with self._state.context.read() as reader:
                 open_ = self._open()
                 self._turn += 1
-                for place in range(len(open_)):
+                for index in range(len(open_)):
                     if left <= 0:
                         break
-                    partition, flow = open_[(self._turn + place) % len(open_)]
+                    partition, flow = open_[(self._turn + index) % len(open_)]
                     try:
                         left -= self._read(reader, partition, flow, now)
                     except NotLoadedError:

@@ -52,20 +52,20 @@ def assignment(
         fenced: the partitions' fences are stored in the log, so the member may use them.
     """
     owned = fenced and definition.ordering == Ordering.PARTITION
-    told = bus_pb2.Assignment(
+    assignment = bus_pb2.Assignment(
         generation=generation, missing_topics=missing, heartbeat_ms=_heartbeat_ms(definition)
     )
-    told.max_lease_ms = definition.max_lease_ms
+    assignment.max_lease_ms = definition.max_lease_ms
     for partition in partitions:
         flow = partition.flow
-        told.partitions.add(
+        assignment.partitions.add(
             topic=flow.topic,
             partition=flow.key[1],
             start_offset=flow.window.floor,
-            slot=partition.slot,
+            slot=partition.alias,
             fence=flow.fence if owned else 0,
         )
-    return told
+    return assignment
 
 
 def _heartbeat_ms(definition: Definition) -> int:

@@ -29,33 +29,33 @@ class Notifications:
         self.fetch_error: HoldfastError | None = None
         self._archive_warnings = LogLimit(1)
 
-    def next_message(self, session: Session, *, news: bool) -> bus_pb2.SubscribeResponse | None:
+    def next_message(self, session: Session, *, confirmations: bool) -> bus_pb2.SubscribeResponse | None:
         """Return the next control message for a member; these go before any delivery.
 
         Args:
-            news: include confirmed acks and committed offsets, because no delivery will carry them.
+            confirmations: include confirmed acks and committed offsets, because no delivery will carry them.
         """
-        told = session.take()
-        if told is not None:
-            return told
+        response = session.take()
+        if response is not None:
+            return response
         if session.assignment_due and session.welcomed and not self._loses_some(session):
             return self._assignment(session)
         if session.hello.takes_replays and session.welcomed and session.offer is not self._state.offer:
             session.offer = self._state.offer
             return bus_pb2.SubscribeResponse(replay=session.offer)
-        if news and session.committed and session.confirmed and session.holder.share.is_handler:
+        if confirmations and session.committed and session.confirmed and session.holder.share.is_handler:
             # A delivery without records carries both in one message. Only handlers are known to accept one.
             message = bus_pb2.SubscribeResponse()
-            self.carry_news(session, message.delivery)
+            self.attach_confirmations(session, message.delivery)
             return message
         # Committed offsets go first, so that a member that waits for a confirmation already has them.
-        if news and session.committed:
+        if confirmations and session.committed:
             return bus_pb2.SubscribeResponse(committed=self._committed(session))
-        if news and session.confirmed:
+        if confirmations and session.confirmed:
             return bus_pb2.SubscribeResponse(settled=_confirmed(session))
         return None
 
-    def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
+    def attach_confirmations(self, session: Session, delivery: bus_pb2.Delivery) -> None:
         """Attach a member's confirmed acks, committed offsets and ack interval to a delivery."""
         delivery.ack_interval_ms = ack_interval_ms(self._state, session.holder)
         if session.confirmed:
@@ -87,22 +87,24 @@ class Notifications:
         session.assignment_due, session.forgets_late_acks = session.forgets_late_acks, False
         state.keep(session, keeps=session.hello.lets_go)
         mine = list(state.partitions_of(session))
-        if session.standing:
+        if session.reported_pauses:
             keys = {partition.key for partition in mine}
-            session.standing = {key: why for key, why in session.standing.items() if key in keys}
+            session.reported_pauses = {
+                key: why for key, why in session.reported_pauses.items() if key in keys
+            }
         for partition in mine:
             self.note_pause(partition)
-            self.tell_pause([session], partition, _pause_of(partition))
+            self.notify_pause([session], partition, _pause_of(partition))
         missing = [topic for topic in state.missing if session.hello.reads(topic)]
-        told = messages.assignment(
+        response = messages.assignment(
             state.generation, state.definition, mine, missing, fenced=state.unstored is None
         )
         if not state.owned:
-            for assigned, partition in zip(told.partitions, mine, strict=True):
+            for assigned, partition in zip(response.partitions, mine, strict=True):
                 assigned.seek_generation = partition.flow.fence
-        told.dropped_topics.extend(state.definition.lacks(session.hello.sources))
-        told.compacted_topics.extend(filter(session.hello.reads, state.compacted_topics))
-        return bus_pb2.SubscribeResponse(assignment=told)
+        response.dropped_topics.extend(state.definition.lacks(session.hello.sources))
+        response.compacted_topics.extend(filter(session.hello.reads, state.compacted_topics))
+        return bus_pb2.SubscribeResponse(assignment=response)
 
     def _loses_some(self, session: Session) -> bool:
         """Tell whether one of a member's partitions is being handed over.
@@ -119,28 +121,28 @@ class Notifications:
     def ask_for(self, asked: Sequence[PartitionKey], kept: Sequence[PartitionKey]) -> None:
         """Ask owners to release the partitions in ``asked``, and withdraw that request for ``kept``."""
         state = self._state
-        slots: dict[Session, list[int]] = {}
+        aliases: dict[Session, list[int]] = {}
         for key in asked:
             partition = state.partitions.by_key[key]
             for session in state.sessions_of(partition):
-                slots.setdefault(session, []).append(partition.slot)
+                aliases.setdefault(session, []).append(partition.alias)
         within_ms = round(state.rebalance.within * 1_000)
-        for session, each in slots.items():
+        for session, each in aliases.items():
             if session.assignment_due:
                 # A member must learn of a partition before it is asked to release it.
                 session.put(self._assignment(session))
-            session.tell(revoking=bus_pb2.Revoking(slots=each, within_ms=within_ms))
+            session.send(revoking=bus_pb2.Revoking(slots=each, within_ms=within_ms))
         # An assignment that still has the partition tells the member that it keeps it.
         for key in kept:
-            kept_place = state.partitions.get(key)
-            if kept_place is not None:
-                for session in state.sessions_of(kept_place):
+            kept_partition = state.partitions.get(key)
+            if kept_partition is not None:
+                for session in state.sessions_of(kept_partition):
                     session.assignment_due = True
                     session.notify()
 
     # -- partitions ---------------------------------------------------------
 
-    def tell_committed(self, partition: GroupPartition) -> None:
+    def notify_committed(self, partition: GroupPartition) -> None:
         """Notify members of a partition's committed offset.
 
         Only its owner is told, or else the members that settled records there: telling all costs too much.
@@ -151,10 +153,10 @@ class Notifications:
             session.notify()
         partition.settlers = {session: end for session, end in partition.settlers.items() if end > durable}
 
-    def tell_room(self, partition: GroupPartition) -> None:
+    def notify_disk_space(self, partition: GroupPartition) -> None:
         """Notify members that a partition's dead letter waits for disk space, or no longer does."""
         self.note_pause(partition)
-        self.tell_pause(self._state.sessions_of(partition), partition, _pause_of(partition))
+        self.notify_pause(self._state.sessions_of(partition), partition, _pause_of(partition))
 
     def note_pause(self, partition: GroupPartition) -> None:
         """Check whether a partition has paused or resumed, and report it; no fetch may have noticed."""
@@ -165,34 +167,38 @@ class Notifications:
         """Report that a partition has paused or resumed, in an event and to its members."""
         flow = partition.flow
         if flow.pause is None:
-            self._state.context.tell(DeliveryResumed(self._state.name, flow.topic, flow.key[1]))
+            self._state.context.report(DeliveryResumed(self._state.name, flow.topic, flow.key[1]))
         else:
             floor, cursor = flow.window.floor, flow.cursor
-            self._state.context.tell(DeliveryPaused(self._state.name, flow.topic, flow.key[1], floor, cursor))
+            self._state.context.report(
+                DeliveryPaused(self._state.name, flow.topic, flow.key[1], floor, cursor)
+            )
         if partition.no_room is None:
-            self.tell_pause(self._state.sessions_of(partition), partition, flow.pause)
+            self.notify_pause(self._state.sessions_of(partition), partition, flow.pause)
 
-    def tell_pause(self, sessions: Iterable[Session], partition: GroupPartition, pause: Pause | None) -> None:
+    def notify_pause(
+        self, sessions: Iterable[Session], partition: GroupPartition, pause: Pause | None
+    ) -> None:
         """Tell members that a partition has paused or, with None, resumed, unless they know already."""
         for session in sessions:
-            if session.standing.get(partition.key) == pause:
+            if session.reported_pauses.get(partition.key) == pause:
                 continue
-            told = bus_pb2.Paused(
+            response = bus_pb2.Paused(
                 topic=partition.flow.topic, partition=partition.key[1], paused=pause is not None
             )
             if pause is None:
-                del session.standing[partition.key]
+                del session.reported_pauses[partition.key]
             else:
-                session.standing[partition.key] = pause
-                told.reason = int(pause.reason)  # type: ignore[assignment]
-                told.offset = pause.offset
-            session.tell(paused=told)
+                session.reported_pauses[partition.key] = pause
+                response.reason = int(pause.reason)  # type: ignore[assignment]
+                response.offset = pause.offset
+            session.send(paused=response)
 
     # -- records ------------------------------------------------------------
 
     def wake(self, partition: GroupPartition | None = None) -> None:
         """Mark a partition as busy, and wake the members that read it. None means all partitions."""
-        self._state.partitions.stir(partition)
+        self._state.partitions.mark_busy(partition)
         self.ask(
             self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)
         )
@@ -215,7 +221,7 @@ class Notifications:
     def ask(self, sessions: Iterable[Session]) -> None:
         """Wake those of these sessions that can take records, to fetch from the busy partitions."""
         for session in sessions:
-            if session.willing and session.holder.takes:
+            if session.accepts_records and session.holder.takes:
                 session.notify()
 
 

@@ -1,4 +1,4 @@
-"""Tracks the partitions of a group on its leader: the flow, owner and slot of each."""
+"""Tracks the partitions of a group on its leader: the flow, owner and alias of each."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class GroupPartition:
 
     Attributes:
         owner: the owner's member id, or an empty string if there is no owner.
-        slot: the number by which members name the partition. Each new owner gets a number never used before.
+        alias: the number by which members name the partition. Each new owner gets a number never used before.
         kept: the owner wants to clean up before a handover, and has not released the partition.
         owed: the number of at-most-once deliveries that are settled for the owner, and not sent yet.
         settlers: each stream that settled records here, and the offset up to which it is told new floors.
@@ -32,7 +32,7 @@ class GroupPartition:
     """
 
     flow: Flow
-    slot: int
+    alias: int
     owner: str = ""
     kept: bool = False
     owed: int = 0
@@ -77,7 +77,7 @@ class GroupPartition:
 
 
 class GroupPartitions:
-    """Indexes the partitions of a group by key, slot and name.
+    """Indexes the partitions of a group by key, alias and name.
 
     Attributes:
         busy: the partitions that may have records to deliver. Fetches skip all others, because most
@@ -89,9 +89,9 @@ class GroupPartitions:
     def __init__(self) -> None:
         self.by_key: dict[PartitionKey, GroupPartition] = {}
         self.busy: dict[PartitionKey, GroupPartition] = {}
-        self._by_slot: dict[int, GroupPartition] = {}
+        self._by_alias: dict[int, GroupPartition] = {}
         self._by_name: dict[tuple[str, int], GroupPartition] = {}
-        self._last_slot = 0
+        self._last_alias = 0
         self.limits = TenantLimits(Definition())
 
     def __iter__(self) -> Iterator[GroupPartition]:
@@ -103,15 +103,15 @@ class GroupPartitions:
     def named(self, topic: str, partition: int) -> GroupPartition | None:
         return self._by_name.get((topic, partition))
 
-    def at(self, slot: int) -> GroupPartition | None:
-        """Return the partition that has this slot now, if any."""
-        return self._by_slot.get(slot)
+    def at(self, alias: int) -> GroupPartition | None:
+        """Return the partition that has this alias now, if any."""
+        return self._by_alias.get(alias)
 
-    def was_given(self, slot: int) -> bool:
-        """Tell whether a partition has ever had this slot."""
-        return 0 < slot <= self._last_slot
+    def was_given(self, alias: int) -> bool:
+        """Tell whether a partition has ever had this alias."""
+        return 0 < alias <= self._last_alias
 
-    def stir(self, partition: GroupPartition | None = None) -> None:
+    def mark_busy(self, partition: GroupPartition | None = None) -> None:
         """Mark a partition as busy, because it may have records to deliver. None means all partitions."""
         if partition is None:
             self.busy.update(self.by_key)
@@ -119,12 +119,12 @@ class GroupPartitions:
             self.busy[partition.key] = partition
 
     def rest(self) -> None:
-        """Remove idle partitions from ``busy``; fetches skip them until ``stir`` is called."""
+        """Remove idle partitions from ``busy``; fetches skip them until ``mark_busy`` is called."""
         for key in [key for key, partition in self.busy.items() if partition.flow.idle]:
             del self.busy[key]
 
     def add(self, key: PartitionKey, topic: str, definition: Definition) -> GroupPartition:
-        """Add a partition, with a new flow and slot."""
+        """Add a partition, with a new flow and alias."""
         partition = GroupPartition(open_flow(key, topic, definition, self.limits), 0)
         self.by_key[key] = self.busy[key] = partition
         self._by_name[topic, key[1]] = partition
@@ -132,24 +132,24 @@ class GroupPartitions:
         return partition
 
     def give(self, partition: GroupPartition, owner: str) -> None:
-        """Set a partition's owner, and give the partition a new slot."""
+        """Set a partition's owner, and give the partition a new alias."""
         partition.owner = owner
         partition.kept = False
         self._number(partition)
-        self.stir(partition)
+        self.mark_busy(partition)
 
     def remove(self, key: PartitionKey) -> GroupPartition:
         """Remove a partition, and drop the leases that members have in it."""
         partition = self.by_key.pop(key)
         self.busy.pop(key, None)
-        self._by_slot.pop(partition.slot, None)
+        self._by_alias.pop(partition.alias, None)
         self._by_name.pop((partition.flow.topic, key[1]), None)
         for holder in partition.holders():
             partition.flow.leases.drop(holder)
         return partition
 
     def _number(self, partition: GroupPartition) -> None:
-        self._by_slot.pop(partition.slot, None)
-        self._last_slot += 1
-        partition.slot = self._last_slot
-        self._by_slot[partition.slot] = partition
+        self._by_alias.pop(partition.alias, None)
+        self._last_alias += 1
+        partition.alias = self._last_alias
+        self._by_alias[partition.alias] = partition

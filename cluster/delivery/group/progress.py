@@ -36,7 +36,7 @@ _ROOM_WAIT = 5.0
 _RETRIED = (NACK, EXPIRED, LOST, SUSPECTED)
 
 
-class Progress:
+class FlowProgress:
     """Updates the partitions' flows, and queues the changes to store in ``settling``."""
 
     def __init__(self, state: GroupState, settling: Settling, notifications: Notifications) -> None:
@@ -53,7 +53,7 @@ class Progress:
     def lease_ended(self, partition: GroupPartition) -> None:
         """Mark a partition as busy if it has records to deliver, and ask for a rebalance if it can move."""
         if not partition.flow.idle:
-            self._state.partitions.stir(partition)
+            self._state.partitions.mark_busy(partition)
         self._state.rebalance_due |= partition.key in self._state.rebalance.draining and not partition.held
 
     def keep_until_stored(self, partition: GroupPartition, holder: Holder | None) -> None:
@@ -94,7 +94,7 @@ class Progress:
     def count_returned(self, cause: Cause, records: int, now: float, dying: int = 0) -> None:
         """Count records that came back to the group. All but ``dying`` of them are delivered again."""
         if records > 0:
-            self._state.context.tell(RecordsReturned(self._state.name, cause.value, records, dying))
+            self._state.context.report(RecordsReturned(self._state.name, cause.value, records, dying))
         if records > dying and self._state.context.level() >= REDELIVERIES.level:
             self._settling.count_redeliveries(cause.value, records - dying, now)
 
@@ -181,7 +181,7 @@ class Progress:
         """Queue a floor that retention has moved for the log, and emit an event."""
         flow, before, floor = trimmed
         self._settling.floor(flow.key, flow.window.floor, now)
-        self._state.context.tell(OffsetsTrimmed(self._state.name, flow.topic, flow.key[1], before, floor))
+        self._state.context.report(OffsetsTrimmed(self._state.name, flow.topic, flow.key[1], before, floor))
         self.warn_of_missed(reader)
 
     def warn_of_missed(self, reader: Reader) -> bus_pb2.Notice | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.group.admission import Admission
+from holdfast.cluster.delivery.group.admission import MemberAdmission
 from holdfast.cluster.delivery.group.context import Kind, Token
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
 from holdfast.cluster.delivery.group.loading import Loading
@@ -57,7 +57,7 @@ class Proposing:
         settling: Settling,
         notifications: Notifications,
         dead_lettering: DeadLettering,
-        admission: Admission,
+        admission: MemberAdmission,
         loading: Loading,
         outcomes: UnknownOutcomes,
         backoff: Backoff,

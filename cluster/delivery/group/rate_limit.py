@@ -52,15 +52,15 @@ class RateLimit:
     def allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now. A member that the rate refuses is woken later."""
         rate, holder = self._rate, session.holder
-        places = holder.credits
+        slots = holder.credits
         # Prefetched records would begin in a rush after a slow call. But a member that handles several
         # ordered partitions at once needs them, or the records behind one slow call would fill its places.
         if holder.share.is_handler and (holder.concurrency == 1 or not self._state.owned):
-            places = min(places, holder.concurrency + rate.burst - 1 - holder.in_flight)
-        if places > 0 and (available := self.available(now)) > 0:
+            slots = min(slots, holder.concurrency + rate.burst - 1 - holder.in_flight)
+        if slots > 0 and (available := self.available(now)) > 0:
             self.waiting.pop(session, None)
-            return min(places, available)
-        if places > 0:
+            return min(slots, available)
+        if slots > 0:
             self.waiting[session] = None
             if self.wake_at is None:
                 # Half a burst keeps the wake-ups few, and a late timer still loses none of the rate.

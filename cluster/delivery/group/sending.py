@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from holdfast.cluster.delivery.events import RecordsHeard
+from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
-from holdfast.cluster.delivery.fetching.suspects import Search
+from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.rate_limit import RateLimit
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.spreading import Spreading
@@ -43,9 +43,9 @@ class Sending:
     """
 
     def __init__(
-        self, state: GroupState, settling: Settling, progress: Progress, notifications: Notifications
+        self, state: GroupState, settling: Settling, progress: FlowProgress, notifications: Notifications
     ) -> None:
-        self.search = Search()
+        self.search = SuspectSearch()
         self._state = state
         self._settling = settling
         self._progress = progress
@@ -137,7 +137,7 @@ class Sending:
             for flow, offset in session.overrun
             if flow.may_retry(offset, session.holder, stamp_us)
             and any(
-                other.willing
+                other.accepts_records
                 and (holder.takes or holder.in_flight)
                 and other.hello.reads(flow.topic)
                 and (flow, offset) not in other.overrun
@@ -145,7 +145,7 @@ class Sending:
             )
         }
 
-    def tell(self, event: FlowEvent) -> None:
+    def queue_event(self, event: FlowEvent) -> None:
         """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
         self._flow_events.append(event)
 
@@ -167,7 +167,7 @@ class Sending:
         # At-most-once records have no leases, so nothing shows whether a member's places are free.
         if allowed is None and not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE:
             allowed = self.spreading.allowance(session, now)
-        if not session.willing or self._state.gathering or session.assignment_due:
+        if not session.accepts_records or self._state.gathering or session.assignment_due:
             allowed = 0
         if self.definition.rate_limit and allowed != 0:
             allowed = min(self.rate_limit.allowance(session, now), allowed or session.holder.credits)
@@ -257,7 +257,7 @@ class Sending:
             if self._state.owned:
                 self._notifications.wake(partition)
             else:
-                self._state.partitions.stir(partition)
+                self._state.partitions.mark_busy(partition)
                 self.call()
 
     def call(self) -> None:
@@ -288,7 +288,7 @@ class Sending:
     def settle_spent(self, fetched: Fetched, now: float, receipt: Receipt | None = None) -> None:
         """Queue the records of an at-most-once delivery for the log as settled."""
         self._state.throughput.note(fetched.records, now)
-        self._state.context.tell(RecordsHeard(self._state.name, fetched.records))
+        self._state.context.report(OutcomesReceived(self._state.name, fetched.records))
         for flow, (first, end) in fetched.spent:
             floor = flow.window.floor
             self._settling.settle(flow.key, [(first, end)] if end > floor else [], now, receipt)

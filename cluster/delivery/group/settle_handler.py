@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.events import RecordsHeard
+from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -19,7 +19,7 @@ from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Semantics
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.results import error_message
-from holdfast.cluster.state.retry_view import Place
+from holdfast.cluster.state.retry_view import RecordPlace
 from holdfast.common.feature_levels import TRACEBACKS
 from holdfast.common.offset_runs import Range, ranges_of
 from holdfast.errors import (
@@ -60,7 +60,9 @@ MAX_EXTENSION_MS = 7 * DAY_MS
 class Acks:
     """Applies the Settle messages of a group's members, and wakes members for the unblocked records."""
 
-    def __init__(self, state: GroupState, settling: Settling, progress: Progress, sending: Sending) -> None:
+    def __init__(
+        self, state: GroupState, settling: Settling, progress: FlowProgress, sending: Sending
+    ) -> None:
         self._state = state
         self._settling = settling
         self._progress = progress
@@ -89,7 +91,7 @@ class Acks:
                 self._state.calls.note(now, tally.acked)
                 self._state.throughput.note(tally.acked, now)
             if tally.acked or tally.released:
-                self._state.context.tell(RecordsHeard(self._state.name, tally.acked, tally.released))
+                self._state.context.report(OutcomesReceived(self._state.name, tally.acked, tally.released))
             if message.nacks or not self._takes_next(session, tally.acked, message.credits):
                 # ``Progress.lease_ended`` has marked the partitions of the freed records as busy.
                 self._sending.call()
@@ -99,7 +101,10 @@ class Acks:
         """Tell whether a member has credits for all records that its acks unblock, so no other is woken."""
         holder = session.holder
         able = (
-            session.willing and holder.takes and not holder.alone and self._sending.search.aside is not holder
+            session.accepts_records
+            and holder.takes
+            and not holder.alone
+            and self._sending.search.aside is not holder
         )
         return able and holder.credits >= acked - credits
 
@@ -127,7 +132,7 @@ class Tally:
     acked: int = 0
     released: int = 0
     charged: int = 0
-    failed: list[Place] = field(default_factory=list)
+    failed: list[RecordPlace] = field(default_factory=list)
     #: An ack was refused behind an unsettled record of its ordered partition.
     has_late_follower: bool = False
 
@@ -149,7 +154,7 @@ class SettleHandler(NamedTuple):
     tally: Tally
     generation: int
     now: float
-    progress: Progress
+    progress: FlowProgress
     fence: Callable[[GroupPartition], int]
     level: Callable[[], int]
 
@@ -166,19 +171,19 @@ class SettleHandler(NamedTuple):
         session, refusals = self.session, list[bus_pb2.Refusal]()
 
         session.unsettled += 1
-        # Remember the slots: by the time of the answer the partitions may have others, or be gone.
+        # Remember the aliases: by the time of the answer the partitions may have others, or be gone.
         numbers = {ack.slot for ack in acks} | {nack.slot for nack in nacks}
         named = [partition for partition in map(self.partitions.at, numbers) if partition is not None]
-        slots = {partition.key: partition.slot for partition in named}
+        aliases = {partition.key: partition.alias for partition in named}
 
         def answer(receipt: Receipt) -> None:
             session.unsettled -= 1
             for key, first, last, error in receipt.lost:
-                refusals.append(_refusal(slots[key], 0, Refused(first, last, error)))
+                refusals.append(_refusal(aliases[key], 0, Refused(first, last, error)))
             if message.number and not refusals and not nacks:
                 session.confirm(message.number)
             elif message.number or refusals:
-                session.tell(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
+                session.send(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
             # The earlier record may be handled again, so the member has to forget this late ack.
             session.assignment_due |= self.tally.has_late_follower
 
@@ -302,13 +307,13 @@ class SettleHandler(NamedTuple):
             )
         return [(0, of.base)] if of.base else []
 
-    def partition(self, slot: int) -> GroupPartition | HoldfastError:
-        """Return the member's partition at a slot, or the error to refuse the slot with."""
-        partition = self.partitions.at(slot)
+    def partition(self, alias: int) -> GroupPartition | HoldfastError:
+        """Return the member's partition at an alias, or the error to refuse the alias with."""
+        partition = self.partitions.at(alias)
         if partition is not None and partition.owner in ("", self.session.member):
             return partition
-        if partition is not None or not self.partitions.was_given(slot):
-            return NotDeliveredError(f"no partition was assigned here under slot {slot}")
+        if partition is not None or not self.partitions.was_given(alias):
+            return NotDeliveredError(f"no partition was assigned here under slot {alias}")
         return FencedError(
             "the partition has moved to another member; what was not settled is delivered there",
             metadata={"generation": str(self.generation)},
@@ -335,13 +340,13 @@ def _check_length(named: list[bus_pb2.OffsetRuns], nacks: int) -> None:
         )
 
 
-def _all(slot: int, lease: int, ranges: Iterable[Range], error: HoldfastError) -> list[bus_pb2.Refusal]:
-    return [_refusal(slot, lease, Refused(first, end - 1, error)) for first, end in ranges]
+def _all(alias: int, lease: int, ranges: Iterable[Range], error: HoldfastError) -> list[bus_pb2.Refusal]:
+    return [_refusal(alias, lease, Refused(first, end - 1, error)) for first, end in ranges]
 
 
-def _refusal(slot: int, lease: int, refused: Refused) -> bus_pb2.Refusal:
+def _refusal(alias: int, lease: int, refused: Refused) -> bus_pb2.Refusal:
     return bus_pb2.Refusal(
-        slot=slot,
+        slot=alias,
         lease=lease,
         first_offset=refused.first,
         last_offset=refused.last,

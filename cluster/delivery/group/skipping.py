@@ -205,7 +205,7 @@ class Skipping:
     def _store_removed(self, flow: Flow, ranges: list[Range], now: float) -> None:
         self._store(flow, ranges, now)
         records = sum(end - first for first, end in ranges)
-        self._state.context.tell(RecordsSkipped(self._state.name, Verdict.REMOVED.name.lower(), records))
+        self._state.context.report(RecordsSkipped(self._state.name, Verdict.REMOVED.name.lower(), records))
 
     def _update_filter(self, reader: Reader) -> bool:
         """Compile the conditions; return False if the snapshot shows another filter, which is not loaded yet.
@@ -295,23 +295,23 @@ class Skipping:
             self._state.throughput.note(len(verdicts) - verdicts.count(Verdict.DELIVER), now)
         if Verdict.REDRIVEN in verdicts:
             offsets = tuple(at for at, verdict in enumerate(verdicts, first) if verdict == Verdict.REDRIVEN)
-            self._state.context.tell(CopiesSkipped(name, flow.topic, flow.key[1], offsets))
+            self._state.context.report(CopiesSkipped(name, flow.topic, flow.key[1], offsets))
         for verdict in Verdict:
             if verdict not in (Verdict.DELIVER, Verdict.REDRIVEN) and (records := verdicts.count(verdict)):
-                self._state.context.tell(RecordsSkipped(name, verdict.name.lower(), records))
+                self._state.context.report(RecordsSkipped(name, verdict.name.lower(), records))
 
 
 def _without(ranges: list[Range], held: list[Range]) -> tuple[list[Range], list[int]]:
     """Split ascending ranges into the parts outside the ascending ``held`` ones, and the offsets inside."""
     outside: list[Range] = []
     inside: list[int] = []
-    place = 0
+    index = 0
     for first, end in ranges:
         at = first
         while at < end:
-            while place < len(held) and held[place][1] <= at:
-                place += 1
-            low, high = held[place] if place < len(held) else (end, end)
+            while index < len(held) and held[index][1] <= at:
+                index += 1
+            low, high = held[index] if index < len(held) else (end, end)
             if at < low:
                 outside.append((at, min(low, end)))
             inside += range(max(at, low), min(high, end))

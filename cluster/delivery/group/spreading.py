@@ -22,7 +22,7 @@ class Spreading:
         #: The time at which each handler last settled a record, or was sent one while it had none.
         self._since: dict[Session, float] = {}
 
-    def note_places(self, session: Session) -> None:
+    def note_free_slots(self, session: Session) -> None:
         """Note that a handler may have a free place again."""
         if session.hello.sources and not session.holder.gone:
             self._free.setdefault(session.hello.sources, {})[session] = None
@@ -39,7 +39,7 @@ class Spreading:
         """Forget a stream that has ended."""
         self._quick.discard(session)
         self._since.pop(session, None)
-        self._forget_places(session)
+        self._forget_free_slots(session)
 
     def allowance(self, session: Session, now: float) -> int | None:
         """Return how many records a member may be sent now, or None if only its credits limit that."""
@@ -52,12 +52,16 @@ class Spreading:
         if session in self._quick and prefetch > _LEAST_PREFETCH * holder.concurrency:
             return None
         while other := next((it for it in self._free.get(sources, ()) if it is not session), None):
-            if other.willing and other.holder.takes and other.holder.in_flight < other.holder.concurrency:
+            if (
+                other.accepts_records
+                and other.holder.takes
+                and other.holder.in_flight < other.holder.concurrency
+            ):
                 return max(holder.concurrency - holder.in_flight, 0)
-            self._forget_places(other)
+            self._forget_free_slots(other)
         return None
 
-    def _forget_places(self, session: Session) -> None:
+    def _forget_free_slots(self, session: Session) -> None:
         free = self._free.get(session.hello.sources, {})
         free.pop(session, None)
         if not free:

@@ -95,7 +95,7 @@ class GroupState:
         self.notice = notice
         for session in self.members.sessions.values():
             if session.welcomed:
-                session.tell(notice=notice)
+                session.send(notice=notice)
 
     # -- who reads what -----------------------------------------------------
 

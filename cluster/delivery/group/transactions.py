@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.events import RecordsHeard
+from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.group.claims import Claim, SettledInLog, take_claim
 from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.settle_handler import SettleHandler
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
@@ -25,7 +25,7 @@ from holdfast.v1 import bus_pb2
 #: After these errors, a transaction may have been committed.
 UNKNOWN = (OutcomeUnknownError, DeadlineExceededError, InternalError)
 #: These errors show that the leader's copy of the group is behind the log.
-_NEWS = (AlreadySettledError, FencedError, UnknownGroupError, UnknownTopicError)
+_STALE_COPY_ERRORS = (AlreadySettledError, FencedError, UnknownGroupError, UnknownTopicError)
 
 
 class Transactions:
@@ -35,7 +35,7 @@ class Transactions:
         self,
         state: GroupState,
         settling: Settling,
-        progress: Progress,
+        progress: FlowProgress,
         notifications: Notifications,
         outcomes: UnknownOutcomes,
     ) -> None:
@@ -82,12 +82,12 @@ class Transactions:
             if claim.holder.in_flight:
                 self._state.calls.note(now, claim.holder.in_flight)
                 self._state.throughput.note(claim.holder.in_flight, now)
-                self._state.context.tell(RecordsHeard(self._state.name, claim.holder.in_flight))
+                self._state.context.report(OutcomesReceived(self._state.name, claim.holder.in_flight))
             claim.settled()
         else:
             claim.give_back()
         self._over(claim, now)
-        return isinstance(error, _NEWS)
+        return isinstance(error, _STALE_COPY_ERRORS)
 
     def decide(self, settled: SettledInLog, now: float) -> None:
         """End the transactions of unknown outcome that a fence has decided.
@@ -109,11 +109,11 @@ class Transactions:
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)
             if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # A seek gives an owned partition a new slot, and outdates the transaction's floor.
-                same_slot = partition.slot == claim.partitions[partition]
-                if same_slot and claim.floors.get(flow.key) == flow.window.floor:
+                # A seek gives an owned partition a new alias, and outdates the transaction's floor.
+                same_alias = partition.alias == claim.partitions[partition]
+                if same_alias and claim.floors.get(flow.key) == flow.window.floor:
                     flow.durable = flow.window.floor
-                    self._notifications.tell_committed(partition)
+                    self._notifications.notify_committed(partition)
                 else:
                     # The records are already stored as settled. This proposal only gets the floor reported.
                     self._settling.floor(flow.key, flow.window.floor, now)

@@ -62,7 +62,7 @@ class Turns:
         for session, looked in self._waiting.items():
             if looked == self._round:
                 return  # This stream and all later ones have already looked in this round.
-            if session.willing and session.holder.takes:
+            if session.accepts_records and session.holder.takes:
                 self._called = session
                 del self._waiting[session]
                 session.notify()

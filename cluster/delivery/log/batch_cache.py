@@ -57,9 +57,9 @@ class TenantColumn:
 
     def queue_id_at(self, offset: int) -> int:
         """Return the id of a record's key queue within its tenant; 0 if it has no key."""
-        place = offset - self.base
+        index = offset - self.base
         return (
-            0 if self._keys is None else queue_id_within(self.tenants[place], queue_id_of(self._keys[place]))
+            0 if self._keys is None else queue_id_within(self.tenants[index], queue_id_of(self._keys[index]))
         )
 
 
@@ -210,8 +210,8 @@ class BatchCache:
         if columns is None:
             # A join ends at the next entry, so that entries never overlap.
             bases = self._bases.get((topic_id, partition), [])
-            place = bisect_right(bases, offset)
-            stop = min([offset + ahead, *bases[place : place + 1]])
+            index = bisect_right(bases, offset)
+            stop = min([offset + ahead, *bases[index : index + 1]])
             columns = Columns(_read(reader, topic_id, partition, offset, stop))
             if not columns.row.is_hole:
                 self._add((topic_id, partition, columns.base), columns)
@@ -221,9 +221,9 @@ class BatchCache:
         """Return the batch that holds a record, or None if it is not cached."""
         bases = self._bases.get((topic_id, partition))
         if bases:
-            place = bisect_right(bases, offset) - 1
-            if place >= 0:
-                key = (topic_id, partition, bases[place])
+            index = bisect_right(bases, offset) - 1
+            if index >= 0:
+                key = (topic_id, partition, bases[index])
                 found = self._entries[key]
                 if offset < found.end:
                     self._entries.move_to_end(key)

@@ -34,7 +34,7 @@ class Restart(NamedTuple):
     offset: int = 0
 
 
-class FlowRows(msgspec.Struct):
+class StoredFlow(msgspec.Struct):
     """Holds a group's stored state in one partition."""
 
     floor: int
@@ -61,7 +61,7 @@ class GroupRows(msgspec.Struct):
     implicit: bool
     topics_seen: frozenset[int]
     members: list[tuple[str, MemberRow]]
-    flows: dict[PartitionKey, FlowRows]
+    flows: dict[PartitionKey, StoredFlow]
     created_us: int = 0
     replay: str = ""
 
@@ -76,32 +76,34 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
     if row is None:
         return None
     about = log_pb2.GroupRow.FromString(row.definition)
-    places = {(each.topic_id, each.partition): FlowRows(each.offset) for each in groups.offsets(reader, name)}
+    by_partition = {
+        (each.topic_id, each.partition): StoredFlow(each.offset) for each in groups.offsets(reader, name)
+    }
     seated = list(members.scan(reader, name))
     living = {member for member, _ in seated}
     for topic_id, partition, flow in flows.scan(reader, name):
-        place = places.get((topic_id, partition))
-        if place is not None:
+        flow_rows = by_partition.get((topic_id, partition))
+        if flow_rows is not None:
             # A member that has left owns nothing, whatever the row still says.
-            place.fence, place.owner = flow.fence, flow.owner if flow.owner in living else ""
-            place.restart = Restart(flow.restart_index, flow.restart_offset)
-            place.lost = flow.lost or ((0, flow.lost_below) if flow.lost_below else ())
+            flow_rows.fence, flow_rows.owner = flow.fence, flow.owner if flow.owner in living else ""
+            flow_rows.restart = Restart(flow.restart_index, flow.restart_offset)
+            flow_rows.lost = flow.lost or ((0, flow.lost_below) if flow.lost_below else ())
     for topic_id, partition, chunk, value in acks.scan_group(reader, name):
-        place = places.get((topic_id, partition))
-        if place is not None:
-            place.chunks.append((chunk, value))
+        flow_rows = by_partition.get((topic_id, partition))
+        if flow_rows is not None:
+            flow_rows.chunks.append((chunk, value))
     for topic_id, partition, offset, retry in retries.scan_group(reader, name):
-        place = places.get((topic_id, partition))
+        flow_rows = by_partition.get((topic_id, partition))
         # Rows below the floor are stale: they are deleted a few at a time.
-        if place is not None and offset >= place.floor:
-            place.retries.append((offset, retry))
+        if flow_rows is not None and offset >= flow_rows.floor:
+            flow_rows.retries.append((offset, retry))
     return GroupRows(
         row.generation,
         group_definition.check(about.definition) if about.HasField("definition") else None,
         about.implicit,
         frozenset(about.topics_seen),
         seated,
-        places,
+        by_partition,
         about.created_at_us,
         about.replay,
     )

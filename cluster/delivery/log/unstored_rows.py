@@ -10,7 +10,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.log.group_rows import FlowRows, GroupRows
+from holdfast.cluster.delivery.log.group_rows import GroupRows, StoredFlow
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.group_definition import Definition
 from holdfast.storage.members import MemberRow
@@ -78,7 +78,7 @@ class UnstoredRows:
             self._owners[owner.topic_id, owner.partition] = owner.member, index
         self._topics_seen |= set(op.topics_seen)
 
-    def _owned(self, key: PartitionKey, row: FlowRows) -> FlowRows:
+    def _owned(self, key: PartitionKey, row: StoredFlow) -> StoredFlow:
         owner, since = self._owners.get(key, ("", 0))
         # A seek has a later index than the change of owner before it: its fence is another one.
         return replace(row, fence=max(since, row.fence), owner=owner if owner in self._members else "")

@@ -104,7 +104,7 @@ class Rebalance:
             flow = flows.get(key)
             if flow is None or flow.owner == target or not flow.owner or key in self.draining:
                 continue
-            if flow.held and self._tellable(flow.owner):
+            if flow.held and self._has_open_stream(flow.owner):
                 self.draining[key] = now + self.within
                 asked.append(key)
         kept = [
@@ -220,7 +220,7 @@ class Rebalance:
         at = self.draining.get(key)
         return at is not None and now >= at
 
-    def _tellable(self, member: str) -> bool:
+    def _has_open_stream(self, member: str) -> bool:
         session = self.members.sessions.get(member)
         return session is not None and session.ended is None
 

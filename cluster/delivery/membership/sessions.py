@@ -44,7 +44,7 @@ class Session:
         overrun: the records that the member has held for ``max_lease``. Their calls may still hang there.
         earlier: the member's previous stream, until it is decided which of its leases carry over.
         committed: the committed offsets that the member has yet to be sent.
-        standing: the paused partitions and their reasons, as last sent to the member.
+        reported_pauses: the paused partitions and their reasons, as last sent to the member.
         confirmed: the numbers of durable Settles without refusals that the member has yet to be sent.
         offer: the last offer of a named replay that was sent, if any.
         stored: a receiver's latest lease, if its member row stores that.
@@ -84,12 +84,12 @@ class Session:
         self.overrun: set[tuple[Flow, int]] = set()
         self.earlier: Session | None = None
         self.committed: dict[PartitionKey, int] = {}
-        self.standing: dict[PartitionKey, Pause] = {}
+        self.reported_pauses: dict[PartitionKey, Pause] = {}
         self.confirmed: list[int] = []
         self.offer: bus_pb2.ReplayOffer | None = None
         self.stored: log_pb2.StoredLease | None = None
         self.ended: HoldfastError | None = None
-        self._told: deque[bus_pb2.SubscribeResponse] = deque()
+        self._outgoing: deque[bus_pb2.SubscribeResponse] = deque()
 
     @property
     def name(self) -> str:
@@ -97,7 +97,7 @@ class Session:
         return self.hello.name or self.member
 
     @property
-    def willing(self) -> bool:
+    def accepts_records(self) -> bool:
         """Tell whether the member accepts records now."""
         return self.welcomed and not (
             self.silent or self.paused or self.leaving or self.ended or self.holder.gone
@@ -106,20 +106,20 @@ class Session:
     @property
     def clogged(self) -> bool:
         """Tell whether so many messages are queued that reading the client's requests must pause."""
-        return len(self._told) + len(self.confirmed) >= MAX_WAITING
+        return len(self._outgoing) + len(self.confirmed) >= MAX_WAITING
 
     @property
-    def news(self) -> bool:
+    def has_confirmations(self) -> bool:
         """Tell whether confirmations or committed offsets are queued, which a delivery may carry."""
         return bool(self.confirmed or self.committed)
 
-    def tell(self, **kind: Any) -> None:
+    def send(self, **kind: Any) -> None:
         """Queue a message, by the name it has in SubscribeResponse."""
         self.put(bus_pb2.SubscribeResponse(**kind))
 
     def put(self, message: bus_pb2.SubscribeResponse) -> None:
         """Queue a message."""
-        self._told.append(message)
+        self._outgoing.append(message)
         self.notify()
 
     def confirm(self, number: int) -> None:
@@ -129,7 +129,7 @@ class Session:
 
     def take(self) -> bus_pb2.SubscribeResponse | None:
         """Remove and return the next control message; None if none is queued."""
-        return self._told.popleft() if self._told else None
+        return self._outgoing.popleft() if self._outgoing else None
 
     def end(self, error: HoldfastError) -> None:
         """Mark the stream to end with an error; the first error wins."""

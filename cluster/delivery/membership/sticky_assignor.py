@@ -50,8 +50,8 @@ def share_out(
     share, larger = divmod(sum(map(len, kept.values())) + len(pool), len(kept))
     most_first = sorted(kept, key=lambda name: -len(kept[name]))  # stable: by id where equal
     wanting: dict[str, int] = {}
-    for place, name in enumerate(most_first):
-        lacks = share + (place < larger) - len(kept[name])
+    for index, name in enumerate(most_first):
+        lacks = share + (index < larger) - len(kept[name])
         if lacks < 0:
             pool += _give_up(kept[name], -lacks)
         elif lacks:

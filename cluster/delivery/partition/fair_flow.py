@@ -207,7 +207,7 @@ class FairFlow(KeyedFlow):
         return [
             (offset, row)
             for offset, row in super().due_suspects(holder, stamp_us)
-            if row.width <= 1 or self.limits.has_place(tenant_of_queue(row.queue_id) or row.tenant)
+            if row.width <= 1 or self.limits.has_slot(tenant_of_queue(row.queue_id) or row.tenant)
         ]
 
     def pick_retry(
@@ -403,7 +403,7 @@ class FairFlow(KeyedFlow):
         """Tell whether there is nothing to deliver, and no tenant waits for its turn or for retries."""
         return super().idle and not self.tenants.turns and not self.tenants.failing
 
-    def standing(self) -> Pause | None:
+    def current_pause(self) -> Pause | None:
         """Return why delivery is paused, or None; tenants that only wait for their limits are no pause."""
         if self.at_end or self.tenants.turns:
             return None

@@ -318,7 +318,7 @@ class FlowRows(ABC):
         """
         return len(self.retrying) >= self.max_retrying and self.cursor >= self.seen
 
-    def standing(self) -> Pause | None:
+    def current_pause(self) -> Pause | None:
         """Return why delivery of new records is paused, or None if it is not."""
         if self.at_end:
             return None
@@ -330,7 +330,7 @@ class FlowRows(ABC):
 
     def pause_changed(self) -> bool:
         """Update ``pause``, and tell whether it changed."""
-        before, self.pause = self.pause, self.standing()
+        before, self.pause = self.pause, self.current_pause()
         return self.pause != before
 
     def next_due_us(self) -> int | None:

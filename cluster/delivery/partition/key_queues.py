@@ -55,8 +55,8 @@ class KeyQueues:
             if len(queue) == _SHORT and isinstance(queue, list):
                 self.queues[queue_id] = queue = deque(queue)
             queue.append(offset)
-        elif queue[place := bisect_left(queue, offset)] != offset:
-            queue.insert(place, offset)
+        elif queue[index := bisect_left(queue, offset)] != offset:
+            queue.insert(index, offset)
 
     def wait(self, queue_id: int, offset: int) -> None:
         """Make a free queue wait for the retry of a failed record."""

@@ -236,20 +236,20 @@ class RunLeases:
     def at(self, offset: int) -> Lease | None:
         """Return the leased run that covers an offset, or None."""
         for holder, runs in self._runs.items():
-            place = bisect_right(runs, (offset, _NO_OFFSET)) - 1
-            if place >= 0 and offset < runs[place][1]:
-                return Lease(holder, *runs[place])
+            index = bisect_right(runs, (offset, _NO_OFFSET)) - 1
+            if index >= 0 and offset < runs[index][1]:
+                return Lease(holder, *runs[index])
         return None
 
     def next_from(self, offset: int) -> int | None:
         """Return the first leased offset at or after ``offset``, or None."""
         found = []
         for runs in self._runs.values():
-            place = bisect_right(runs, (offset, _NO_OFFSET)) - 1
-            if place >= 0 and offset < runs[place][1]:
+            index = bisect_right(runs, (offset, _NO_OFFSET)) - 1
+            if index >= 0 and offset < runs[index][1]:
                 return offset
-            if place + 1 < len(runs):
-                found.append(runs[place + 1][0])
+            if index + 1 < len(runs):
+                found.append(runs[index + 1][0])
         return min(found, default=None)
 
     def restore(self, lease: Lease) -> None:

@@ -137,13 +137,13 @@ class OrderedFlow(Flow):
         self._held_below = at
         return at >= lease.first
 
-    def standing(self) -> Pause | None:
+    def current_pause(self) -> Pause | None:
         """Return why delivery is paused, or None; a parked record at the cursor pauses it too."""
         offset = self.window.next_open(self.cursor)
         row = self.retrying.get(offset)
         if row is not None and row.parked and self.leases.at(offset) is None:
             return Pause(PauseReason.PARKED, offset)
-        return super().standing()
+        return super().current_pause()
 
     def suspected(self, holder: Holder) -> list[Lease]:
         """Return the lease of the first unsettled record of ``holder``, which handles one at a time."""

@@ -71,9 +71,9 @@ class TenantLimits:
 
     def allows(self, tenant: int) -> bool:
         """Tell whether a tenant may have another record now."""
-        return self.has_place(tenant) and (not self._rate.interval or self._time_of(tenant) <= self.now)
+        return self.has_slot(tenant) and (not self._rate.interval or self._time_of(tenant) <= self.now)
 
-    def has_place(self, tenant: int) -> bool:
+    def has_slot(self, tenant: int) -> bool:
         """Tell whether a tenant is below its concurrency limit."""
         return not self.concurrency or self.out.get(tenant, 0) < self.concurrency
 
@@ -110,7 +110,7 @@ class TenantLimits:
             self.out[tenant] = left
         else:
             del self.out[tenant]
-        if tenant in self._waits and self.has_place(tenant):
+        if tenant in self._waits and self.has_slot(tenant):
             self.wake(tenant)
 
     # -- who waits --------------------------------------------------------------
@@ -118,7 +118,7 @@ class TenantLimits:
     def wait(self, tenant: int, queue: Waits) -> None:
         """Register a queue to be resumed when a tenant that is at its limit may go on."""
         known = self._waits.setdefault(tenant, {})
-        if self.has_place(tenant) and not known:
+        if self.has_slot(tenant) and not known:
             heappush(self._times, (self._time_of(tenant), tenant))
         known[queue] = None
 
@@ -132,7 +132,7 @@ class TenantLimits:
         self.set_time(now)
         while self._times and self._times[0][0] <= now:
             tenant = heappop(self._times)[1]
-            if tenant in self._waits and self.has_place(tenant):
+            if tenant in self._waits and self.has_slot(tenant):
                 self.wake(tenant)
 
     def next_time(self) -> float | None:

@@ -33,7 +33,7 @@ class _Attempt(NamedTuple):
     term: int
     holds_until: float
     #: The voter that was told to start an election, or None while the successor catches up.
-    told: str | None = None
+    successor_id: str | None = None
 
 
 class HandOver:
@@ -98,26 +98,29 @@ class HandOver:
         if is_first or now >= attempt.holds_until + pause:
             if self._attempts < len(self.successors(request.node_id)):
                 self._attempts += 1
-                self._attempted_for, self._failed = request.node_id, None if is_first else attempt.told
-                self._hold(told=None)
+                self._attempted_for, self._failed = (
+                    request.node_id,
+                    None if is_first else attempt.successor_id,
+                )
+                self._hold(successor_id=None)
             elif self._attempts:
                 self._aborted = request
                 return
-        if self._attempt.told is None:
-            self.tell_successor(request.node_id)
+        if self._attempt.successor_id is None:
+            self.send_timeout_now(request.node_id)
 
-    def tell_successor(self, node_id: str = "") -> str | None:
+    def send_timeout_now(self, node_id: str = "") -> str | None:
         """Tell a voter that has the whole log to stand for election; return its id, or None without one."""
         core = self._core
         if not core.leading:
             return None
-        if self.holds_appends and self._attempt.told is not None:
+        if self.holds_appends and self._attempt.successor_id is not None:
             # A second candidate would split the votes.
-            return self._attempt.told
+            return self._attempt.successor_id
         for voter in self._candidates(node_id):
             if core.match_index(voter) == core.journal.last_index:
                 core.outbox.send(voter.node_id, core.envelope.timeout_now(core.term))
-                self._hold(told=voter.node_id)
+                self._hold(successor_id=voter.node_id)
                 return voter.node_id
         return None
 
@@ -131,6 +134,6 @@ class HandOver:
         left = self._attempt.holds_until - core.clock.monotonic()
         return voters[:1] if left > (1 - _HEAD_START) * core.settings.election_min else voters
 
-    def _hold(self, *, told: str | None) -> None:
+    def _hold(self, *, successor_id: str | None) -> None:
         core = self._core
-        self._attempt = _Attempt(core.term, core.clock.monotonic() + core.settings.election_min, told)
+        self._attempt = _Attempt(core.term, core.clock.monotonic() + core.settings.election_min, successor_id)

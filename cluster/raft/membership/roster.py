@@ -141,12 +141,12 @@ class Roster:
         if not former or former.directory != core.directory.name or core.node_id in applied:
             return True
         core.directory.note_removal()
-        if core.heard_commit == 0:
+        if core.leader_commit == 0:
             self.holds_at = index
             return False
-        if core.heard_commit <= index:
+        if core.leader_commit <= index:
             raise removed(core.node_id)
-        self._removed_until = core.heard_commit
+        self._removed_until = core.leader_commit
         return True
 
     def check_removal(self, applied_index: int) -> None:
@@ -182,9 +182,9 @@ class Roster:
             up = [each for each in linked if core.is_up(each) and not each.joining]
         else:
             # The leader's report also covers voters that refuse a link to this node.
-            is_reported = core.heard_commit > 0 and self.configuration.level >= LINK_REPORTS.level
+            is_reported = core.leader_commit > 0 and self.configuration.level >= LINK_REPORTS.level
             linked = (each for each in self.voters if each.connected or is_reported)
-            up = [each for each in linked if each.node_id not in core.heard_absent]
+            up = [each for each in linked if each.node_id not in core.leader_absent]
         working = sum(not each.forgot for each in up)
         return not self.votes or (core.leader_id is not None and working >= self.majority)
 
@@ -196,7 +196,7 @@ class Roster:
         is_older = leader is not None and leader.hello.max_level < LINK_REPORTS.level
         if core.leading or (is_older and core.clock.monotonic() - self._started_at > _RESOLVED_WITHIN):
             return ()
-        return tuple(node_id for node_id in self.unlinked() if node_id not in core.heard_absent)
+        return tuple(node_id for node_id in self.unlinked() if node_id not in core.leader_absent)
 
     def out_of_reach(self, wanted: Configuration) -> list[str]:
         """List the unreachable voters of ``wanted`` if the others are no majority; else nothing.

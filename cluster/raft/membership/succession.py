@@ -35,7 +35,7 @@ class _Claim:
     hello: peer_pb2.Hello
     #: The first parent in this list is this node's history.
     parents: list[log_pb2.ParentHistory]
-    heard_at: float
+    received_at: float
     believed_at: float
 
 
@@ -78,7 +78,7 @@ class Succession:
         if parents[0] not in self._successor.copies:
             now = self._core.clock.monotonic()
             self._claim = _Claim(hello, parents, now, now)
-            self._core.stirred = True
+            self._core.needs_tick = True
 
     def without_fenced(self, old: Configuration) -> Configuration | None:
         """Return ``old`` with the brokers that confirmed their fence taken out of ``unfenced``, or None."""
@@ -97,7 +97,7 @@ class Succession:
             self._claim = None
             return False
         linked = peer.connected and peer.hello.directory == parent.directory
-        if self._has_restarted(parent) or (linked and now - claim.heard_at >= _COPY_AFTER):
+        if self._has_restarted(parent) or (linked and now - claim.received_at >= _COPY_AFTER):
             self._ignore_copy(parent)
         elif linked:
             claim.believed_at = now + _GONE_AFTER

@@ -108,4 +108,4 @@ class Versions:
     def _store(self, other: OtherVersion | None) -> None:
         self._other = other
         incarnation.write_other_version(self._core.store.writer(), other)
-        self._core.journal.needs_commit = self._core.stirred = True
+        self._core.journal.needs_commit = self._core.needs_tick = True

@@ -78,7 +78,7 @@ class _TargetBucket:
 
     def __init__(self, target: Target) -> None:
         self._target = target
-        self._slots = threading.Semaphore(_MAX_REQUESTS)
+        self._permits = threading.Semaphore(_MAX_REQUESTS)
 
     @property
     def keeps_versions(self) -> bool:
@@ -105,7 +105,7 @@ class _TargetBucket:
         return await self._call(self._target.sizes)
 
     async def _call(self, request: Callable[[], _T], *, reads: bool = False) -> _T:
-        if not self._slots.acquire(blocking=False):
+        if not self._permits.acquire(blocking=False):
             raise _unavailable(f"{_MAX_REQUESTS} requests to {self._target} are unanswered")
         outcome: Future[_T] = Future()
         outcome.set_running_or_notify_cancel()
@@ -130,7 +130,7 @@ class _TargetBucket:
         except Exception as error:  # noqa: BLE001  (the waiting task raises it)
             outcome.set_exception(error)
         finally:
-            self._slots.release()
+            self._permits.release()
 
 
 class MemoryBucket:

@@ -186,7 +186,7 @@ class Cleaner:
                 raise FailedPreconditionError(self._twins.problem)
             if others := set(names).difference(await self._without_row(names)):
                 raise FailedPreconditionError(f"{min(others)!r} is not an unknown object of the archive")
-            state = location.standing()
+            state = location.ownership_rows()
             folders = {name.partition("/")[0] for name in names}
             if folders & ownership.protected_folders(*state) or not ownership.may_upload(*state):
                 raise FailedPreconditionError(

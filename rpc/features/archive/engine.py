@@ -147,7 +147,7 @@ class Archive(Location):
 
         Read the records inside the block, so that an erasure knows every object that may hold them.
         """
-        if not ownership.may_upload(*self.standing()):
+        if not ownership.may_upload(*self.ownership_rows()):
             raise UnavailableError(
                 "this recovered cluster writes nothing to the former cluster's archive. If that cluster is "
                 "gone for good, run `holdfast archive set LOCATION --take-over`; never do that in a rehearsal"

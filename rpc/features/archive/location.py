@@ -60,7 +60,7 @@ class Location:
         """Return the archive's location, or None if the cluster has no archive."""
         return self.query(archive.read_location)
 
-    def standing(self) -> tuple[Configuration, log_pb2.ArchiveLocation]:
+    def ownership_rows(self) -> tuple[Configuration, log_pb2.ArchiveLocation]:
         """Return the two rows by which ``ownership`` decides, from one snapshot."""
         return self.query(lambda r: (applied_configuration(r), expect_location(r)))
 

@@ -34,7 +34,7 @@ _LISTING_S = 5.0
 _OPERATOR_MS = 10_000
 
 #: The partition and the base offset of a chunk.
-_Place = tuple[int, int]
+_ChunkId = tuple[int, int]
 
 
 def _uses_archive(r: Reader, topic_ids: Collection[int]) -> bool:
@@ -151,16 +151,16 @@ def _objects_with_waste(r: Reader, topic_ids: Collection[int]) -> dict[int, Obje
     return {it.number: it for it in closed if it.has_waste or it.is_dead or it.topic_id in deleted}
 
 
-def _places_by_object(topic_id: int, numbers: Collection[int], r: Reader) -> list[list[_Place]]:
+def _places_by_object(topic_id: int, numbers: Collection[int], r: Reader) -> list[list[_ChunkId]]:
     """List the chunks of each of these objects, unless their topic is deleted."""
-    found: defaultdict[int, list[_Place]] = defaultdict(list)
+    found: defaultdict[int, list[_ChunkId]] = defaultdict(list)
     for chunk in archive.scan_chunks(r, topic_id) if topics.read(r, topic_id) else ():
         if chunk.object_number in numbers:
             found[chunk.object_number].append((chunk.partition, chunk.base_offset))
     return list(found.values())
 
 
-async def _move(node: Node, topic_id: int, places: list[_Place]) -> None:
+async def _move(node: Node, topic_id: int, places: list[_ChunkId]) -> None:
     """Copy chunks to a new object, except those that retention has dropped meanwhile."""
     with node.store.read() as reader:
         old = [chunk for place in places if (chunk := archive.chunk_at(reader, topic_id, *place))]

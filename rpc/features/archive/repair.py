@@ -58,7 +58,7 @@ class ArchiveRepairService(Service):
             row = store.query(lambda r: archive.used_object(r, request.object_number))
             if row is None or not await store.is_whole(row.number, request.data):
                 return pb.RepairObjectResponse(mismatch=row is not None)
-            if not ownership.may_upload(*store.standing()):
+            if not ownership.may_upload(*store.ownership_rows()):
                 raise FailedPreconditionError(
                     "this recovered cluster writes nothing to the archive before `holdfast archive set`"
                 )

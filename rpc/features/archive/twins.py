@@ -82,9 +82,9 @@ class Twins:
         names = await location.bucket().names(ownership.TRACES)
         # A trace is committed before it is written, so this node knows all its own after the barrier.
         await self._bridge.barrier(STEP_TIMEOUT_S)
-        known, standing = self.found, location.standing()
-        foreign = ownership.twin_traces(*standing, names)
-        excused = self._excuse(ownership.fenced_traces(standing[0], foreign))
+        known, rows = self.found, location.ownership_rows()
+        foreign = ownership.twin_traces(*rows, names)
+        excused = self._excuse(ownership.fenced_traces(rows[0], foreign))
         self.found = [name for name in foreign if name not in excused]
         if self.found and not known:
             logger.warning("%s", self.problem)
@@ -111,7 +111,7 @@ class Twins:
     async def leave_trace(self, writer: str) -> None:
         """Look for twins, and leave a new trace with ``writer`` as its text."""
         names, bucket = await self.look(), self._location.bucket()
-        configuration, location = self._location.standing()
+        configuration, location = self._location.ownership_rows()
         if not ownership.may_upload(configuration, location) or not (salt := self.new_salt()):
             return
         text = f"{writer}\n".encode()

@@ -8,7 +8,7 @@ from holdfast.cluster.results import Role
 from holdfast.cluster.state.digest import read_digests
 from holdfast.rpc.access.policy import ADMINISTER, Need
 from holdfast.rpc.access.rules import Free
-from holdfast.rpc.node.caller import as_told
+from holdfast.rpc.node.caller import at_callers_port
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import erasures, journal
@@ -71,7 +71,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         version=node.version,
         role=_ROLES[status.role],
         leader_id=status.leader_id or "",
-        leader_address=as_told(topology.client_address(status.leader_id) or ""),
+        leader_address=at_callers_port(topology.client_address(status.leader_id) or ""),
         term=status.term,
         commit_index=status.commit_index,
         applied_index=status.applied_index,
@@ -110,7 +110,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
     for node_id in topology.node_ids:
         member = answer.members.add(
             node_id=node_id,
-            client_address=as_told(topology.client_address(node_id) or ""),
+            client_address=at_callers_port(topology.client_address(node_id) or ""),
             peer_address=topology.peer_address(node_id) or "",
         )
         known = topology.configuration.member(node_id)

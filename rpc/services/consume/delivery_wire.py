@@ -57,8 +57,8 @@ def delivery_response(batches: Parts, length: int) -> bytes:
     return b"".join((b"\x12", varint(length), *batches))
 
 
-#: Returns a partition's slot, the number by which members refer to it.
-SlotOf = Callable[[PartitionKey], int]
+#: Returns a partition's alias, the number by which members refer to it.
+AliasOf = Callable[[PartitionKey], int]
 
 #: This notice goes to a member that waits for records without having granted credits.
 NO_CREDITS = bus_pb2.SubscribeResponse(
@@ -76,7 +76,7 @@ def heartbeat_response() -> bytes:
     return _HEARTBEAT
 
 
-def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) -> bytes:
+def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, alias_of: AliasOf) -> bytes:
     """Serialise a SubscribeResponse that delivers the fetched records as batches.
 
     Args:
@@ -86,7 +86,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
     length = 0
     for flow, slices in fetched.whole:
         if any(item.joined for item in slices):
-            _add_as_sparse(rest, slot_of(flow.key), slices)
+            _add_as_sparse(rest, alias_of(flow.key), slices)
             continue
         more, size = batches_field(flow.topic, slices)
         parts += more
@@ -96,7 +96,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
     for picked in fetched.sparse:
         base, runs = picked.runs()
         rest.sparse.add(
-            slot=slot_of(picked.flow.key),
+            slot=alias_of(picked.flow.key),
             base=base,
             runs=runs,
             append_time_us=picked.append_time_us,
@@ -109,12 +109,12 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
     return delivery_response(parts, length + len(tail))
 
 
-def _add_as_sparse(delivery: bus_pb2.Delivery, slot: int, slices: list[Slice]) -> None:
+def _add_as_sparse(delivery: bus_pb2.Delivery, alias: int, slices: list[Slice]) -> None:
     """Add whole slices as sparse batches, from which released clients read each record's append time."""
     for item in slices:
         base, runs = runs_of_ranges([(item.first, item.last + 1)])
         delivery.sparse.add(
-            slot=slot,
+            slot=alias,
             base=base,
             runs=runs,
             append_time_us=item.row.append_time_us,

@@ -84,7 +84,7 @@ class MemberSession:
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
         #: The time at which pending confirmations are sent without waiting for a delivery.
-        self._news_at: float | None = None
+        self._confirmations_at: float | None = None
         #: The stream ended because the member left in an orderly way.
         self.orderly = False
         #: The stream ended because the client sent an invalid message.
@@ -191,13 +191,15 @@ class MemberSession:
             HoldfastError: the stream ended for another reason than an orderly leave.
         """
         session = self._session
-        said = self._loop.time()
+        sent_at = self._loop.time()
         while True:
             self._wake.clear()
             if session.ended is not None:
                 raise session.ended
             # A confirmation tells a stopping at-most-once member that no settled record is still to come.
-            message = self._next_control(news=self._news_due() and not self._live.owes(session))
+            message = self._next_control(
+                confirmations=self._confirmations_due() and not self._live.owes(session)
+            )
             if message is None and self._asks:
                 if self._egress.full:
                     self._live.pass_on(session)
@@ -208,20 +210,20 @@ class MemberSession:
                     continue
                 message = None if fetched is None else self._serialise(fetched)
             if message is None and session.leaving and not session.unsettled and session.ended is None:
-                message = self._next_control(news=True)
+                message = self._next_control(confirmations=True)
                 if message is None:
                     self.orderly = True
                     return
-            if message is None and self._loop.time() - said >= self._heartbeat_s:
-                said = self._loop.time()
+            if message is None and self._loop.time() - sent_at >= self._heartbeat_s:
+                sent_at = self._loop.time()
                 message = heartbeat_response() if self._dialect is None else None
             if message is not None:
-                said = self._loop.time()
+                sent_at = self._loop.time()
                 self._live.pass_on(session)
                 with self._egress.sending(len(message)):
                     yield message
             elif session.ended is None:
-                await self._wait(said + self._heartbeat_s)
+                await self._wait(sent_at + self._heartbeat_s)
 
     async def _let_others_run(self, empty: Fetched) -> None:
         """Yield after an unfinished fetch, or queue for filter budget without blocking heartbeats."""
@@ -234,7 +236,9 @@ class MemberSession:
     def _asks(self) -> bool:
         """Tell whether to fetch: the member may get new records, or an at-most-once delivery is ready."""
         session = self._session
-        takes = session.willing and session.holder.takes and not self._host.pacer.is_queued(self._wake)
+        takes = (
+            session.accepts_records and session.holder.takes and not self._host.pacer.is_queued(self._wake)
+        )
         return (takes and self._live.may_have(session)) or self._live.owes(session)
 
     async def _wait(self, until: float) -> None:
@@ -242,8 +246,8 @@ class MemberSession:
         # Only a fetch clears the linger time. Without one, an expired time would make this loop spin.
         if linger is not None and self._asks:
             until = min(until, linger)
-        if self._news_at is not None:
-            until = min(until, self._news_at)
+        if self._confirmations_at is not None:
+            until = min(until, self._confirmations_at)
         self._alarm.ring_by(until)
         self._live.wait(self._session)
         try:
@@ -251,37 +255,37 @@ class MemberSession:
         finally:
             self._live.stop_waiting(self._session)
 
-    def _news_due(self) -> bool:
+    def _confirmations_due(self) -> bool:
         """Tell whether to send confirmations now, because no delivery is expected to carry them soon."""
         session = self._session
-        if not session.news:
-            self._news_at = None
+        if not session.has_confirmations:
+            self._confirmations_at = None
             return False
         now = self._loop.time()
         is_awaited = session.confirmed or not session.holder.share.is_handler
-        at = now + (self._settings.news_delay if is_awaited else _COMMITTED_DELAY_S)
-        self._news_at = min(self._news_at or at, at)
-        return now >= self._news_at or not session.holder.in_flight or session.clogged
+        at = now + (self._settings.confirmation_delay if is_awaited else _COMMITTED_DELAY_S)
+        self._confirmations_at = min(self._confirmations_at or at, at)
+        return now >= self._confirmations_at or not session.holder.in_flight or session.clogged
 
-    def _next_control(self, *, news: bool) -> bytes | None:
-        told = self._next_told(news=news)
-        if told is None:
+    def _next_control(self, *, confirmations: bool) -> bytes | None:
+        response = self._next_response(confirmations=confirmations)
+        if response is None:
             if not self._notice_due or not self._session.welcomed:
                 return None
             self._notice_due = False
             return NO_CREDITS if self._session.holder.credits == 0 else None
-        if told.WhichOneof("kind") == "welcome":
-            self._heartbeat_s = told.welcome.heartbeat_ms / 1000
-        return told.SerializeToString()
+        if response.WhichOneof("kind") == "welcome":
+            self._heartbeat_s = response.welcome.heartbeat_ms / 1000
+        return response.SerializeToString()
 
-    def _next_told(self, *, news: bool) -> bus_pb2.SubscribeResponse | None:
+    def _next_response(self, *, confirmations: bool) -> bus_pb2.SubscribeResponse | None:
         """Return the group's next control message for the member, in the client's protocol."""
-        while (told := self._live.next_message(self._session, news=news)) is not None:
-            self._count_refused(told)
+        while (response := self._live.next_message(self._session, confirmations=confirmations)) is not None:
+            self._count_refused(response)
             if self._dialect is None:
-                return told
+                return response
             try:
-                translated = self._dialect.response(told)
+                translated = self._dialect.response(response)
             except HoldfastError as error:
                 self._session.end(error)
                 return None
@@ -289,12 +293,12 @@ class MemberSession:
                 return translated
         return None
 
-    def _count_refused(self, told: bus_pb2.SubscribeResponse) -> None:
+    def _count_refused(self, response: bus_pb2.SubscribeResponse) -> None:
         if self._emit is None:
             return
-        errors = [refusal.error for refusal in told.settled.refusals]
-        if told.HasField("ack_refused"):
-            errors.append(told.ack_refused.error)
+        errors = [refusal.error for refusal in response.settled.refusals]
+        if response.HasField("ack_refused"):
+            errors.append(response.ack_refused.error)
         for error in errors:
             self._emit(AcksRefused(self._session.hello.group, error.reason))
 
@@ -311,10 +315,10 @@ class MemberSession:
     def _serialise(self, fetched: Fetched) -> bytes:
         rest = bus_pb2.Delivery()
         if self._dialect is None and not self._live.owes(self._session):
-            self._live.carry_news(self._session, rest)
+            self._live.attach_confirmations(self._session, rest)
         if self._records:
             return plain_response(fetched, rest)
-        return fetched_response(fetched, rest, lambda key: self._live.slot_of(self._session, key))
+        return fetched_response(fetched, rest, lambda key: self._live.alias_of(self._session, key))
 
 
 def check_size(raw: bytes, settings: DeliverySettings) -> None:

@@ -30,8 +30,8 @@ class PlainDialect:
     def __init__(self, live: LiveGroups, session: Session) -> None:
         self._live = live
         self._session = session
-        #: By (topic, partition): the slot it was assigned under last, and where delivery began.
-        self._slots: dict[tuple[str, int], tuple[int, int]] = {}
+        #: By (topic, partition): the alias it was assigned under last, and where delivery began.
+        self._aliases: dict[tuple[str, int], tuple[int, int]] = {}
 
     def settles(self, ack: bus_pb2.Ack) -> Iterator[bus_pb2.Settle]:
         """Translate an Ack into Settles of bounded size, and refuse its invalid ranges."""
@@ -44,7 +44,7 @@ class PlainDialect:
                     self._refuse(item, error)
             yield settle
 
-    def response(self, told: bus_pb2.SubscribeResponse) -> bus_pb2.SubscribeResponse | None:
+    def response(self, response: bus_pb2.SubscribeResponse) -> bus_pb2.SubscribeResponse | None:
         """Translate a control message for the client; return None if it is not passed on.
 
         The refusals in a Settled are queued as separate messages.
@@ -52,12 +52,12 @@ class PlainDialect:
         Raises:
             UnknownTopicError: a topic that the client reads has been deleted.
         """
-        kind = told.WhichOneof("kind")
+        kind = response.WhichOneof("kind")
         if kind == "assignment":
-            self._note(told.assignment)
+            self._note(response.assignment)
         elif kind == "settled":
-            names = {slot: name for name, (slot, _) in self._slots.items()}
-            for refusal in told.settled.refusals:
+            names = {alias: name for name, (alias, _) in self._aliases.items()}
+            for refusal in response.settled.refusals:
                 topic, partition = names.get(refusal.slot, ("", 0))
                 refused = bus_pb2.AckRefused(error=refusal.error)
                 refused.range.topic, refused.range.partition = topic, partition
@@ -65,22 +65,22 @@ class PlainDialect:
                     refusal.first_offset,
                     refusal.last_offset,
                 )
-                self._session.tell(ack_refused=refused)
+                self._session.send(ack_refused=refused)
             return None
         elif kind not in ("committed", "ack_refused", "notice"):
             return None
-        return told
+        return response
 
     def _note(self, assignment: bus_pb2.Assignment) -> None:
         for topic in assignment.missing_topics:
             raise UnknownTopicError(f"topic {topic!r} was deleted", metadata={"topic": topic})
         for part in assignment.partitions:
-            known = self._slots.get((part.topic, part.partition))
+            known = self._aliases.get((part.topic, part.partition))
             if known is None or known[0] != part.slot:
-                self._slots[part.topic, part.partition] = part.slot, part.start_offset
+                self._aliases[part.topic, part.partition] = part.slot, part.start_offset
 
     def _runs(self, item: bus_pb2.AckRange) -> bus_pb2.OffsetRuns:
-        """Convert a range of acknowledged offsets to the runs of a slot.
+        """Convert a range of acknowledged offsets to the runs of an alias.
 
         Raises:
             HoldfastError: the range is empty or was not delivered to this client, or its partition moved.
@@ -91,19 +91,19 @@ class PlainDialect:
                 f"ack range {first}..{last} is empty", metadata={"field": "ack.ranges.last_offset"}
             )
         where = f"partition {item.partition} of {item.topic!r}"
-        slot, start = self._slots.get((item.topic, item.partition), (0, 0))
-        if not slot:
+        alias, start = self._aliases.get((item.topic, item.partition), (0, 0))
+        if not alias:
             raise NotDeliveredError(f"no records of {where} were delivered here")
-        place = self._live.partition_at(self._session, slot)
-        if place is None or place.owner != self._session.member:
+        partition_state = self._live.partition_at(self._session, alias)
+        if partition_state is None or partition_state.owner != self._session.member:
             raise FencedError(
                 f"{where} has moved to another member; what was not acknowledged is delivered there"
             )
-        if first < start or last >= place.flow.cursor:
+        if first < start or last >= partition_state.flow.cursor:
             raise NotDeliveredError(
                 f"offsets {first}..{last} of {where} were not all delivered to this member"
             )
-        return bus_pb2.OffsetRuns(slot=slot, base=first, runs=(0, last - first + 1))
+        return bus_pb2.OffsetRuns(slot=alias, base=first, runs=(0, last - first + 1))
 
     def _refuse(self, item: bus_pb2.AckRange, error: HoldfastError) -> None:
-        self._session.tell(ack_refused=bus_pb2.AckRefused(range=item, error=to_wire(error)))
+        self._session.send(ack_refused=bus_pb2.AckRefused(range=item, error=to_wire(error)))

@@ -23,7 +23,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     Attributes:
         session: of the receiver that had it; known to its leader only.
-        slot: the number of the partition there.
+        alias: the number of the partition there.
         lease: of the delivery.
         fence: of the partition, which any leader knows.
         created_us: when the group was made.
@@ -32,7 +32,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     group: str
     session: str
-    slot: _Small
+    alias: _Small
     lease: _Large
     topic_id: _Small
     partition: _Small

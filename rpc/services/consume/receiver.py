@@ -48,27 +48,27 @@ class Item(NamedTuple):
 
     text: str
     token: Token
-    said: bus_pb2.Nack | bus_pb2.Extension | None = None
+    outcome: bus_pb2.Nack | bus_pb2.Extension | None = None
 
     @property
     def is_nack(self) -> bool:
-        return isinstance(self.said, bus_pb2.Nack)
+        return isinstance(self.outcome, bus_pb2.Nack)
 
     @property
     def offsets(self) -> bus_pb2.OffsetRuns:
         token = self.token
-        return bus_pb2.OffsetRuns(slot=token.slot, lease=token.lease, base=token.offset, runs=(0, 1))
+        return bus_pb2.OffsetRuns(slot=token.alias, lease=token.lease, base=token.offset, runs=(0, 1))
 
     @property
     def handled(self) -> Handled:
         """Return the item in the form that any leader understands."""
-        said, handled = self.said, decode(self.text).handled  # ``adopt`` may have translated the token.
-        if isinstance(said, bus_pb2.Nack):
-            delay_ms = said.delay_ms if said.HasField("delay_ms") else None
-            return handled._replace(kind=said.kind, delay_ms=delay_ms, error=said.error)
-        if said is None:
+        outcome, handled = self.outcome, decode(self.text).handled  # ``adopt`` may have translated the token.
+        if isinstance(outcome, bus_pb2.Nack):
+            delay_ms = outcome.delay_ms if outcome.HasField("delay_ms") else None
+            return handled._replace(kind=outcome.kind, delay_ms=delay_ms, error=outcome.error)
+        if outcome is None:
             return handled
-        return handled._replace(kind=bus_pb2.NACK_KIND_PARK, delay_ms=said.by_ms, is_extension=True)
+        return handled._replace(kind=bus_pb2.NACK_KIND_PARK, delay_ms=outcome.by_ms, is_extension=True)
 
 
 class Receiver:
@@ -132,7 +132,7 @@ class Receiver:
         partition = self._state.partitions.get(item.token.key)
         if partition is None or not partition.flow.is_with(self.session.holder, item.token.offset):
             return None
-        return item._replace(token=msgspec.structs.replace(item.token, slot=partition.slot, lease=0))
+        return item._replace(token=msgspec.structs.replace(item.token, alias=partition.alias, lease=0))
 
     async def lease(
         self, request_id: str, answer: bus_pb2.ReceiveResponse, tokens: Sequence[Token]
@@ -185,7 +185,7 @@ class Receiver:
         for each in lease.records:
             if (partition := self._state.partitions.get((each.topic_id, each.partition))) is not None:
                 for offset in each.offsets:
-                    settle.nacks.add(slot=partition.slot, offset=offset, kind=bus_pb2.NACK_KIND_RELEASE)
+                    settle.nacks.add(slot=partition.alias, offset=offset, kind=bus_pb2.NACK_KIND_RELEASE)
         self._live.settle(self.session, settle)
 
     async def answer_again(self, state: GroupState) -> bus_pb2.ReceiveResponse:
@@ -269,14 +269,14 @@ class Receiver:
         self._number = number = self._number + 1
         settle = bus_pb2.Settle(number=number)
         for item in items:
-            if item.said is None:
+            if item.outcome is None:
                 settle.acks.append(item.offsets)
-            elif isinstance(item.said, bus_pb2.Nack):
-                settle.nacks.append(item.said)
+            elif isinstance(item.outcome, bus_pb2.Nack):
+                settle.nacks.append(item.outcome)
                 nack = settle.nacks[-1]
-                nack.slot, nack.lease, nack.offset = item.token.slot, item.token.lease, item.token.offset
+                nack.slot, nack.lease, nack.offset = item.token.alias, item.token.lease, item.token.offset
             else:
-                settle.extensions.add(of=item.offsets, by_ms=item.said.by_ms)
+                settle.extensions.add(of=item.offsets, by_ms=item.outcome.by_ms)
         self._live.settle(self.session, settle)
         self._held = self.session.holder.in_flight
         answer = self._settling[number] = self._loop.create_future()
@@ -324,14 +324,14 @@ class Receiver:
 
     def _listen(self) -> None:
         self._listens = False
-        while (told := self._live.next_message(self.session)) is not None:
-            if told.HasField("assignment") and self.session.holder.in_flight < self._held:
+        while (response := self._live.next_message(self.session)) is not None:
+            if response.HasField("assignment") and self.session.holder.in_flight < self._held:
                 self._caller_until = self.session.renewed + self._state.definition.ack_timeout_ms / 1000
-            elif told.HasField("settled"):
-                for number in (told.settled.number, *told.settled.also):
+            elif response.HasField("settled"):
+                for number in (response.settled.number, *response.settled.also):
                     answer = self._settling.pop(number, None)
                     if answer is not None and not answer.done():
-                        answer.set_result(told.settled.refusals)
+                        answer.set_result(response.settled.refusals)
         if self.session.ended is not None:
             for answer in self._settling.values():
                 if not answer.done():
@@ -358,7 +358,7 @@ def _is_removed(state: GroupState, token: Token) -> bool:
 def _refusal(token: Token, refusals: Iterable[bus_pb2.Refusal]) -> HoldfastError | None:
     """Return the error of the refusal that covers a token's record, or None."""
     for refusal in refusals:
-        if refusal.slot == token.slot and refusal.first_offset <= token.offset <= refusal.last_offset:
+        if refusal.slot == token.alias and refusal.first_offset <= token.offset <= refusal.last_offset:
             error = refusal.error
             return from_reason(error.reason, error.message, metadata=dict(error.metadata))
     return None

@@ -68,7 +68,7 @@ class Receivers:
         #: Calls that wait, in the order in which they came to.
         self._waiting: dict[asyncio.Future[None], None] = {}
         #: The differences between the callers' definitions and the group's of which a caller was told.
-        self._told: set[str] = set()
+        self._warned_fields: set[str] = set()
         self._calls = 0
         self._used_at = self._loop.time()
         self._timer: asyncio.TimerHandle | None = None
@@ -168,7 +168,7 @@ class Receivers:
             token = Token(
                 group=self._name,
                 session=session.id,
-                slot=partition.slot,
+                alias=partition.alias,
                 lease=fetched.lease,
                 topic_id=partition.key[0],
                 partition=partition.key[1],
@@ -245,7 +245,7 @@ class Receivers:
             item.handled: item.text
             for item in items
             # An extension of a settled record has crossed its own ack, which is no error.
-            if not (isinstance(item.said, bus_pb2.Extension) and self._is_settled(item.token))
+            if not (isinstance(item.outcome, bus_pb2.Extension) and self._is_settled(item.token))
         }
         durable: asyncio.Future[Receipt] = self._loop.create_future()
 
@@ -340,8 +340,8 @@ class Receivers:
         if request.HasField("definition") and (differs := conflict(request.definition, has)) is not None:
             if error := conflict_of_call(request.definition, has, implicit=state.implicit):
                 raise error
-            if (field := differs.metadata["field"]) not in self._told:
-                self._told.add(field)
+            if (field := differs.metadata["field"]) not in self._warned_fields:
+                self._warned_fields.add(field)
                 text = "the group's {field} is {group_has}, which overrules {asked} in the call's definition"
                 state.notice = bus_pb2.Notice(
                     reason="DEFINITION_DIFFERS", text=text.format(**differs.metadata)

@@ -129,7 +129,7 @@ class DeadLetterService(Service):
                         progress.redriven += taken.records
                         if taken.error is not None:
                             plan.refuse(taken.refused, taken.error)
-                        self._tell(topic.name, "redriven", taken.found)
+                        self._emit_taken(topic.name, "redriven", taken.found)
                         yield progress
                     if left <= 0:
                         break
@@ -175,7 +175,7 @@ class DeadLetterService(Service):
                             raise taken.error
                         left -= taken.records
                         progress.discarded += taken.records
-                        self._tell(topic.name, "discarded", taken.found)
+                        self._emit_taken(topic.name, "discarded", taken.found)
                         yield progress
                     if left <= 0:
                         break
@@ -231,7 +231,7 @@ class DeadLetterService(Service):
                 error.metadata["field"] = "to"
                 raise
 
-    def _tell(self, topic: str, how: Literal["redriven", "discarded"], taken: Sequence[Found]) -> None:
+    def _emit_taken(self, topic: str, how: Literal["redriven", "discarded"], taken: Sequence[Found]) -> None:
         if self._emit is not None and taken:
             traced = [each for found in taken if (each := _traced(found)) is not None]
             origins = tuple([_origin(found) for found in taken if found.letter.death.group])

@@ -38,7 +38,7 @@ from holdfast.rpc.services.publish.publish_request import (
     add_positions,
     parse_publish,
 )
-from holdfast.rpc.services.publish.publish_stream import Flow, Incoming, InFlight
+from holdfast.rpc.services.publish.publish_stream import Incoming, InFlight, StreamWindow
 from holdfast.rpc.services.publish.publish_traces import traced, traced_by_call
 from holdfast.rpc.services.publish.schema_check import MAX_INVALID_RECORDS, SchemaCheck, stream_error
 from holdfast.v1 import bus_pb2
@@ -59,7 +59,7 @@ class PublishService(Service):
         self._intake, self._admission = node.intake, node.admission
         self._limits, self._emit = node.limits, node.events
         self._encoder = PublishEncoder(node.limits, node.clock)
-        self._streams: set[Flow] = set()
+        self._streams: set[StreamWindow] = set()
         self._keyed = 0
 
     def close(self) -> None:
@@ -164,7 +164,7 @@ class PublishService(Service):
             counted.enter_context(self._intake.quotas.stream())
         except HoldfastError as error:
             await abort(context, error)
-        stream = Flow(self._limits, self._emit)
+        stream = StreamWindow(self._limits, self._emit)
         incoming = Incoming(requests, context, self._admission)
         stream.reader = reader = asyncio.create_task(self._read(incoming, stream))
         self._streams.add(stream)
@@ -200,7 +200,7 @@ class PublishService(Service):
                 # The operations go on to commit; only their answers are dropped.
                 self._admission.leave(entry.size)
 
-    def _wants_reservations(self, incoming: Incoming, stream: Flow) -> bool:
+    def _wants_reservations(self, incoming: Incoming, stream: StreamWindow) -> bool:
         """Tell whether to ask a stream for reservations. A critical stream is asked only after a refusal."""
         return stream.reservation.wanted or (
             self._admission.oversubscribed and stream.reservation.expects_small and not incoming.urgent
@@ -216,7 +216,7 @@ class PublishService(Service):
                 metadata={"field": "request", "limit": str(self._limits.max_request_bytes)},
             )
 
-    async def _read(self, incoming: Incoming, stream: Flow) -> None:
+    async def _read(self, incoming: Incoming, stream: StreamWindow) -> None:
         try:
             # Each request is read in its own call, so that its bytes are freed before the next wait.
             while await self._read_one(incoming, stream):
@@ -226,7 +226,7 @@ class PublishService(Service):
             stream.reservation.cancel()
             stream.end()
 
-    async def _read_one(self, incoming: Incoming, stream: Flow) -> bool:
+    async def _read_one(self, incoming: Incoming, stream: StreamWindow) -> bool:
         """Start a stream's next request; return False at the end of the stream."""
         raw = await incoming.next(stream)
         if raw is None:
@@ -263,7 +263,9 @@ class PublishService(Service):
         stream.add(entry)
         return True
 
-    async def _reserve(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
+    async def _reserve(
+        self, request: Parsed, entry: InFlight, incoming: Incoming, stream: StreamWindow
+    ) -> None:
         """Pass a reservation through the guards, and keep its ticket for the stream's next request."""
         message = request.message
         stream.reservation.cancel()
@@ -280,7 +282,12 @@ class PublishService(Service):
         entry.reserved = True
 
     async def _admit(
-        self, message: bus_pb2.PublishRequest, size: int, entry: InFlight, incoming: Incoming, stream: Flow
+        self,
+        message: bus_pb2.PublishRequest,
+        size: int,
+        entry: InFlight,
+        incoming: Incoming,
+        stream: StreamWindow,
     ) -> Ticket:
         """Pass a stream's request or reservation through the guards, and note a refusal in the stream."""
         try:
@@ -299,7 +306,9 @@ class PublishService(Service):
                 stream.reservation.wanted = entry.may_resume = True
             raise
 
-    async def _start(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
+    async def _start(
+        self, request: Parsed, entry: InFlight, incoming: Incoming, stream: StreamWindow
+    ) -> None:
         message = request.message
         ticket = stream.reservation.take(message, entry.size)
         if stream.reservation.wanted:
@@ -316,7 +325,7 @@ class PublishService(Service):
         entry.future.add_done_callback(ticket.release)
 
     async def _propose(
-        self, request: Parsed, ticket: Ticket, entry: InFlight, stream: Flow
+        self, request: Parsed, ticket: Ticket, entry: InFlight, stream: StreamWindow
     ) -> asyncio.Future[Completed]:
         prepared: Prepared = self._encoder.prepare(request, ticket.topics[0], streamed=True)
         if request.message.schema_revision not in (0, ticket.topics[0].schema_revision):

@@ -37,7 +37,7 @@ def digest_of(topic_id: int, key: bytes) -> bytes:
     return _digest(_TOPIC.pack(topic_id) + key)
 
 
-class Place(NamedTuple):
+class Placement(NamedTuple):
     """Says where a record is stored, and whether it was stored before."""
 
     partition: int
@@ -83,7 +83,7 @@ class KeyedPublish:
         self._schema_revision = schema_revision
         #: The digests of invalid records that have passed the schema only as repeats.
         self.invalid_repeats: Collection[bytes] = ()
-        self._places: list[Place | None] = [None] * len(keys)
+        self._places: list[Placement | None] = [None] * len(keys)
         self._acks: Sequence[bus_pb2.PartitionAck] = ()
         digests = [digest_of(topic_id, key) if key else NO_DIGEST for key in keys]
         first: dict[bytes, int] = {}
@@ -139,7 +139,7 @@ class KeyedPublish:
         found: set[int] = set()
         for mark in marked:
             number = self._parts[mark.batch].callers[mark.index]
-            self._places[number] = Place(mark.partition, mark.offset, True)
+            self._places[number] = Placement(mark.partition, mark.offset, True)
             found.add(number)
         if not found:
             raise InternalError("a publish was refused for its idempotency keys, and none was named")
@@ -149,7 +149,7 @@ class KeyedPublish:
         """Note the places of the remaining records, once their operation is in the log."""
         for part, ack in zip(self._parts, acks, strict=True):
             for index, number in enumerate(part.callers):
-                self._places[number] = Place(ack.partition, ack.base_offset + index, False)
+                self._places[number] = Placement(ack.partition, ack.base_offset + index, False)
         self._acks = acks
         self._parts = []
 
@@ -162,7 +162,7 @@ class KeyedPublish:
             add(partition=place.partition, offset=place.offset, duplicate=place.duplicate)
         return response
 
-    def _place(self, number: int) -> Place:
+    def _place(self, number: int) -> Placement:
         place = self._places[self._follows.get(number, number)]
         if place is None:
             raise InternalError("a record of a publish with idempotency keys was not answered")

@@ -70,7 +70,7 @@ class Incoming:
         self._kept = 0
         self._lapse: asyncio.TimerHandle | None = None
 
-    async def next(self, flow: Flow) -> bytes | None:
+    async def next(self, flow: StreamWindow) -> bytes | None:
         """Read a request, or return None at the end of the stream. The caller then calls ``admit``."""
         # After a refusal the next request may come late: no room is kept for it.
         if self._admission.crowded and flow.refusal is None:
@@ -106,7 +106,7 @@ class Incoming:
         self._lapse = asyncio.get_running_loop().call_later(_EXPECTED_S, self.give_back)
 
 
-class Flow:
+class StreamWindow:
     """Tracks and limits the requests that one PublishStream has in flight, in order."""
 
     def __init__(self, limits: Limits, emit: EventSink | None = None) -> None:

@@ -14,8 +14,8 @@ from holdfast.v1 import bus_pb2
 #: Traces of one request that count.
 MOST = 64
 
-_Place = tuple[int | None, int]
-_NOWHERE: _Place = None, -1
+_PartitionAndOffset = tuple[int | None, int]
+_NOWHERE: _PartitionAndOffset = None, -1
 
 
 def traced(
@@ -78,7 +78,7 @@ def traced_by_headers(
     return tuple(found)
 
 
-def _place(item: bus_pb2.RecordTrace, response: bus_pb2.PublishResponse | None) -> _Place:
+def _place(item: bus_pb2.RecordTrace, response: bus_pb2.PublishResponse | None) -> _PartitionAndOffset:
     """Return partition and offset of the first of some records."""
     if response is None:
         return _NOWHERE

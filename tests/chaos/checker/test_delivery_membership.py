@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from holdfast.chaos.checker.delivery.membership import surplus
 from holdfast.chaos.checker.history import Event
-from holdfast.chaos.checker.view import Place
+from holdfast.chaos.checker.view import PartitionId
 
 from .checker_kit import ok, other
 from .delivery_kit import (
@@ -334,11 +334,11 @@ def test_similar_valid_histories_pass(name: str) -> None:
 def test_the_least_number_of_moves(data: st.DataObject) -> None:
     """Against every way to balance a few partitions."""
     members = [f"m{n}" for n in range(data.draw(st.integers(1, 4)))]
-    places: list[Place] = [("t", n) for n in range(data.draw(st.integers(0, 5)))]
+    places: list[PartitionId] = [("t", n) for n in range(data.draw(st.integers(0, 5)))]
     owners = {place: data.draw(st.sampled_from([*members, ""])) for place in places}
     held = {place: member for place, member in owners.items() if member}
 
-    def ways(left: list[Place], sizes: dict[str, int], moved: int) -> int:
+    def ways(left: list[PartitionId], sizes: dict[str, int], moved: int) -> int:
         if not left:
             return moved if max(sizes.values()) - min(sizes.values()) <= 1 else len(places) + 1
         first, *others = left

@@ -21,7 +21,7 @@ def member_with_a_record(*, topic=None, start=None, **fields):
 
 def interval_of(member):
     delivery = bus_pb2.Delivery()
-    member.world.leader.carry_news(member.session, delivery)
+    member.world.leader.attach_confirmations(member.session, delivery)
     return delivery.ack_interval_ms
 
 

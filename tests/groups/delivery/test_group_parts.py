@@ -14,11 +14,11 @@ from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.events import OffsetsTrimmed
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.admission import Admission
+from holdfast.cluster.delivery.group.admission import MemberAdmission
 from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
 from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.progress import FlowProgress
 from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.settle_handler import Acks
 from holdfast.cluster.delivery.group.skipping import Skipping
@@ -68,7 +68,7 @@ class Base:
         self.log.load(self.partition.flow)
         self.settling = Settling(GROUP, context.limits, 0.0, 0.0)
         self.notifications = Notifications(self.state)
-        self.progress = Progress(self.state, self.settling, self.notifications)
+        self.progress = FlowProgress(self.state, self.settling, self.notifications)
 
     def stream(self, member: str) -> Session:
         """Make the session of a member with one handler."""
@@ -78,7 +78,7 @@ class Base:
         return Session(member, check_start(start, max_credits=10), NOW, lambda: self.woken.append(member))
 
     def member(self, name: str, sending: Sending | None = None) -> Session:
-        """Add a welcomed member, without ``Admission``."""
+        """Add a welcomed member, without ``MemberAdmission``."""
         session = self.stream(name)
         session.welcomed = True
         self.state.members.arrive(session)
@@ -225,7 +225,7 @@ def delivered(base: Base) -> tuple[Acks, Session, dict[str, int]]:
     """Deliver all records; return the part, the member, and the fields that name its lease."""
     sending = base.sending()
     member = base.member("a", sending)
-    lease = {"slot": base.partition.slot, "lease": base.fetch(sending, member).lease}
+    lease = {"slot": base.partition.alias, "lease": base.fetch(sending, member).lease}
     base.member("idle", sending)
     return Acks(base.state, base.settling, base.progress, sending), member, lease
 
@@ -261,8 +261,8 @@ def test_acks_count_an_attempt_for_a_retry_but_not_for_a_release() -> None:
 # -- Admission ----------------------------------------------------------------
 
 
-def admission(base: Base, sending: Sending) -> Admission:
-    return Admission(base.state, base.progress, base.notifications, sending, NOW)
+def admission(base: Base, sending: Sending) -> MemberAdmission:
+    return MemberAdmission(base.state, base.progress, base.notifications, sending, NOW)
 
 
 def store_member_rows(base: Base) -> None:

@@ -8,9 +8,9 @@ from typing import Any
 from holdfast.cluster.delivery.events import (
     DeadRecord,
     GroupRebalanced,
+    OutcomesReceived,
     RecordsCharged,
     RecordsDied,
-    RecordsHeard,
     RecordsReturned,
 )
 from holdfast.cluster.delivery.group.workload import Workload
@@ -35,7 +35,7 @@ def one(**fields: Any) -> tuple[World, Client]:
 def counted(world: World) -> dict[str, int]:
     total: Counter[str] = Counter()
     for event in world.events:
-        if isinstance(event, RecordsHeard):
+        if isinstance(event, OutcomesReceived):
             total += Counter({"acked": event.acked, "released": event.released})
         elif isinstance(event, RecordsCharged) or (
             isinstance(event, RecordsReturned) and event.cause in ("death", "silence")

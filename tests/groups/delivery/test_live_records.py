@@ -255,13 +255,13 @@ def test_ack_confirmations_are_piggybacked_on_the_next_delivery() -> None:
     numbers = {a.ack(A), a.ack(B)}
     world.advance(0.005, running=False)
     world.step()
-    assert a.session.news
-    assert world.leader.next_message(a.session, news=False) is None
+    assert a.session.has_confirmations
+    assert world.leader.next_message(a.session, confirmations=False) is None
     delivery = bus_pb2.Delivery()
-    world.leader.carry_news(a.session, delivery)
+    world.leader.attach_confirmations(a.session, delivery)
     assert {delivery.settled.number, *delivery.settled.also} == numbers
     assert [(part.partition, part.offset) for part in delivery.committed.offsets] == [(0, 2)]
-    assert not a.session.news
+    assert not a.session.has_confirmations
     assert world.leader.next_message(a.session) is None
 
 

@@ -848,11 +848,11 @@ class GroupModel(RuleBasedStateMachine):
             left = set(range(len(self.log.records[number]))) - self.settled[number]
             if self.ordering == Ordering.PARTITION and parked:
                 left = {o for o in left if o < min(parked)}
-            elif parked and flow.standing() is None:
+            elif parked and flow.current_pause() is None:
                 behind = {self._key((number, o)) for o in parked} - {b""}
                 if self.ordering == Ordering.KEY:
                     left = {o for o in left if self._key((number, o)) not in behind}
-            if flow.standing() is None or not parked:
+            if flow.current_pause() is None or not parked:
                 assert left <= parked, "handed-lost"
 
     def queue_out(self) -> None:

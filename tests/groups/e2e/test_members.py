@@ -394,7 +394,7 @@ async def test_ack_confirmations_ride_on_a_delivery_or_are_sent_alone_when_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A confirmation waits for a delivery only while the member has records in flight."""
-    patient = partial(DeliverySettings, news_delay=PATIENCE)
+    patient = partial(DeliverySettings, confirmation_delay=PATIENCE)
     monkeypatch.setattr("holdfast.rpc.runtime.node.DeliverySettings", patient)
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 3, keys=3, partitions=1)
