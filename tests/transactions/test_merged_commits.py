@@ -188,9 +188,9 @@ async def test_a_lost_answer_is_asked_for_again_and_stores_nothing_twice(test, w
 async def test_an_unknown_outcome_reaches_every_part_and_costs_no_attempt(test, monkeypatch):
     errors, commit = [], Transaction._commit
 
-    async def time_out_once(self, tries, is_merged=False):
-        if errors or not is_merged:
-            return await commit(self, tries, is_merged=is_merged)
+    async def time_out_once(self, tries):
+        if errors or not self._parts:
+            return await commit(self, tries)
         tries.uncertain = True
         raise OutcomeUnknownError("no answer")
 

@@ -16,6 +16,7 @@ from holdfast.errors import (
     DuplicateKeysError,
     NoLeaderError,
     OutcomeUnknownError,
+    OverloadedError,
     PermissionDeniedError,
     SchemaError,
     StorageFullError,
@@ -121,7 +122,7 @@ async def test_a_lone_call_is_sent_before_the_loop_turns(bus, wire):
 
 
 async def test_merged_transactions_keep_their_positions_and_idempotency_keys(bus, test, wire):
-    keys = [(None, None), (None, None), (None, "a"), (None, None), ("b", "a"), ("b", None), (None, None)]
+    keys = [(None, None), ("c", None), (None, "a"), (None, "d"), ("b", "a"), ("b", None), ("e", None)]
     acks = await asyncio.gather(*[commit(bus, f"{n}x", f"{n}y", keys=each) for n, each in enumerate(keys)])
     stored = {(each.partition, each.offset): each.value.decode() for each in test.records("t")}
     found = [stored[ack.partition, ack.offset] + "!" * ack.duplicate for pair in acks for ack in pair]
@@ -236,6 +237,48 @@ async def test_calls_stay_merged_while_there_is_no_leader(bus, wire):
     assert (await outcomes(calls), sorted(wire.sizes)) == (["Delayed"] * 20, [1, 19])
 
 
+@pytest.mark.slow
+@in_virtual_time
+async def test_the_limit_of_idempotency_keys_fails_no_transaction_without_keys(bus, wire):
+    async def refuse(request, send, tries):
+        if request.appends[0].idempotency_keys:
+            raise OverloadedError("too many idempotency keys are remembered")
+        return await send()
+
+    wire.fault = refuse
+    calls = [commit(bus, b"v", keys=[key], timeout=5) for key in (None, None, "a", None)]
+    assert await outcomes(calls) == ["tuple", "tuple", OverloadedError.__name__, "tuple"]
+
+
+async def test_audited_cancellations_go_alone_because_brokers_store_their_audit_records_in_turn(bus, wire):
+    await asyncio.gather(*[bus.cancel_delayed("t", name, audit=True) for name in "abcd"])
+    assert wire.sizes == [1] * 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first_try", ["refused", "lost", "committed"])
+def test_a_call_that_has_ended_is_not_stored_after_a_long_outage(wire, first_try):
+    async def outage(request, send, tries):
+        if len(request.delays) > 1 and first_try != "refused" and not tries.uncertain:
+            if first_try == "committed":
+                await send()
+            tries.uncertain = True
+        raise NoLeaderError("an election")
+
+    async def story(bus, wire):
+        wire.fault = outage
+        calls = start(*[delay(bus, name, name, timeout=1 if name == "c" else 30) for name in "abcde"])
+        await asyncio.sleep(1)
+        calls[3].cancel()
+        await asyncio.sleep(10)
+        wire.fault = Wire().fault
+        found = await outcomes(calls)
+        assert found == ["Delayed", "Delayed", "DeadlineExceededError", "CancelledError", "Delayed"]
+        assert "".join(sorted(await waiting(bus))) == ("abcde" if first_try == "committed" else "abe")
+
+    in_virtual_time(story)(wire)
+
+
 @pytest.mark.parametrize("arrives", ["before the refusal", "after the parts"])
 async def test_a_lost_try_and_a_refused_retry_store_nothing_twice(bus, wire, arrives):
     async def lose_then_refuse(request, send, tries):
@@ -310,6 +353,64 @@ def test_the_order_for_each_name_holds_across_a_change_of_leader(seed):
         task = process.loop.create_task(main())
         stage.until(in_flight)
         stage.sim.crash(stage.sim.leader().node_id)
+        stage.until(task)
+    finally:
+        stage.front.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *[pytest.param(n, marks=pytest.mark.release) for n in range(1, 30)]])
+def test_calls_take_effect_once_and_in_order_despite_lost_answers_and_crashes(wire, seed):
+    stage, chance = Stage(seed, level=LATEST), random.Random(seed)
+    process, lost = stage.program(), []
+
+    async def lose(request, send, tries):
+        if (kind := chance.random()) > 0.3:
+            return await send()
+        if kind < 0.15:
+            await send()
+        else:
+            lost.append(send)
+        tries.uncertain = True
+        raise UnavailableError("the connection broke")
+
+    async def call(bus, number, name, timeout):
+        async with bus.transaction(timeout=timeout) as tx:
+            tx.publish("log", b"%d" % number)
+            tx.publish_later("t", b"%d" % number, delay=3600, name=name)
+        return tx.result
+
+    async def main():
+        async with process.client(OPTIONS) as bus:
+            await asyncio.gather(bus.create_topic("t"), bus.create_topic("log", partitions=1))
+            await asyncio.sleep(2)
+            wire.fault, calls, names = lose, [], [str(chance.randrange(60)) for _ in range(150)]
+            for number, name in enumerate(names):
+                calls += start(call(bus, number, name, 0.3 if number % 10 == 5 else 50))
+                if number % 10 == 9:
+                    calls[-1 - chance.randrange(3)].cancel()
+                    await asyncio.sleep(chance.random() / 3)
+            results = await asyncio.gather(*calls, return_exceptions=True)
+            done = {n: each for n, each in enumerate(results) if not isinstance(each, BaseException)}
+            assert set(done) >= {n for n in range(150) if n % 10 < 5}
+            await outcomes([send() for send in lost])  # The lost requests arrive last.
+            log = [int(each.value) async for each in bus.replay("log", linearizable=True)]
+            assert len(log) == len(set(log))
+            for number, result in done.items():
+                assert (log[result.acks[0].offset], int(result.delayed[0].value)) == (number, number)
+            for name in set(names):
+                order = [n for n in log if n in done and names[n] == name]
+                assert order == sorted(order)
+
+    try:
+        task = process.loop.create_task(main())
+        assert stage.sim.run_until(lambda: wire.sizes, 10)
+        for _ in range(2):
+            stage.sim.run_for(chance.random())
+            leader = stage.sim.elect().node_id
+            stage.sim.crash(leader)
+            stage.sim.run_for(1)
+            stage.start(leader)
         stage.until(task)
     finally:
         stage.front.close()

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextvars import copy_context
 from typing import NamedTuple
 
-from holdfast.client.publishing.transaction import Transaction, TransactionResult
+from holdfast.client.publishing.transaction import PartWithdrawnError, Transaction, TransactionResult
 from holdfast.client.transport.connection import Tries
 from holdfast.errors import ClosedError, HoldfastError, OutcomeUnknownError
 
@@ -40,15 +40,21 @@ class _Kind(NamedTuple):
     delay_topics: frozenset[str]
     #: Parts with and without records stay apart: a full disk refuses records, but not cancellations.
     has_records: bool
-    #: Brokers apply ``refuse_partial_repeat`` to a whole transaction, so parts that set it are not merged.
+    #: Parts with and without idempotency keys stay apart, because brokers have a limit for such keys.
+    has_keys: bool
+    #: Brokers apply ``refuse_partial_repeat`` to a whole transaction, and store its audit records one after
+    #: another before they answer. So parts with either are not merged.
     is_separate: bool
 
     @classmethod
     def of(cls, part: Transaction) -> _Kind:
-        delays, is_separate = part._request.delays, part._request.refuse_partial_repeat
-        has_records = bool(part._order) or not all(change.cancel for change in delays)
+        delays = part._request.delays
         return cls(
-            frozenset(part._topics), frozenset(each.topic for each in delays), has_records, is_separate
+            frozenset(part._topics),
+            frozenset(change.topic for change in delays),
+            has_records=bool(part._order) or not all(change.cancel for change in delays),
+            has_keys=any(records.idempotency_keys for records in part._topics.values()),
+            is_separate=part._request.refuse_partial_repeat or any(change.audit for change in delays),
         )
 
 
@@ -161,6 +167,8 @@ class MergedCommits:
         answers = {part: answer for part in parts if (answer := merge.parts.get(part)) and not answer.done()}
         try:
             results = await _send_merged(self._begin(), list(answers)) if len(answers) > 1 else []
+        except PartWithdrawnError:
+            await self._answer(merge, parts)
         except Exception as error:  # noqa: BLE001  (every caller raises it)
             for answer in answers.values():
                 if not answer.done():

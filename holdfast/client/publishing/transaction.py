@@ -60,6 +60,10 @@ _NOTICE_SECONDS = 3.0
 _REFUSED = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError)
 
 
+class PartWithdrawnError(Exception):
+    """Says that a merged transaction will never commit, because the caller of one part has given up."""
+
+
 class Consumer(Protocol):
     """Delivers the records that a transaction consumes."""
 
@@ -148,7 +152,9 @@ class Transaction:
         self._bytes = self._sampled = 0
         self._consumed: dict[int, tuple[Consumer, dict[tuple[str, int, int], Record]]] = {}
         self._result: TransactionResult | None = None
-        self._over = False
+        self._over = self._has_failed = False
+        #: The transactions that are merged into this one.
+        self._parts: Sequence[Transaction] = ()
         #: The loop's time at which the commit gives up. With 0, the timeout begins with the first attempt.
         self._deadline = 0.0
         #: The function that sends the transaction. The client and the runner set one that merges commits.
@@ -312,6 +318,7 @@ class Transaction:
         try:
             self._result = await self._sender(self)
         except BaseException as error:
+            self._has_failed = True
             self._spans.failed(error)
             raise
         self._spans.committed(self._result.acks)
@@ -360,6 +367,7 @@ class Transaction:
 
     async def _send_merged(self, parts: Sequence[Transaction], tries: Tries) -> list[TransactionResult]:
         """Send transactions with the same topics as this one. After a failure, each can still go alone."""
+        self._parts = parts
         self._topics = {topic: bus_pb2.TopicRecords(topic=topic) for topic in parts[0]._topics}
         self._deadline, self._timeout = max((part._deadline, part._timeout) for part in parts)
         for part in parts:
@@ -372,7 +380,7 @@ class Transaction:
                 for record in consumed.values():
                     self.consume(record)
         leases = self._leases()
-        whole = self._conclude(await self._commit(tries, is_merged=True), leases)
+        whole = self._conclude(await self._commit(tries), leases)
         acks, delayed, cancelled = iter(whole.acks), iter(whole.delayed), iter(whole.cancelled)
         results = []
         for part in parts:
@@ -390,6 +398,9 @@ class Transaction:
         """Make sure that no try of this transaction commits any more, and return True if none has.
 
         Brokers commit only the first transaction with an id, so one without an effect takes this id.
+
+        Raises:
+            OutcomeUnknownError: brokers did not take that transaction.
         """
         request = self._request
         topic = next(iter(self._topics), None) or request.delays[0].topic
@@ -398,8 +409,8 @@ class Transaction:
         left = max(self._deadline - asyncio.get_running_loop().time(), 0.001)
         try:
             response = await self._connection.call(method_for(blank), blank, left)
-        except HoldfastError:
-            return False  # The caller reports that the outcome is unknown.
+        except HoldfastError as error:
+            raise OutcomeUnknownError(f"a try got no answer, and the retry failed: {error}") from error
         # Brokers answer with the first result for this id. Only the blank request has exactly one delay.
         return len(response.delays) == 1
 
@@ -423,7 +434,7 @@ class Transaction:
             tuple(outcome.was_waiting for change, outcome in delays if change.cancel),
         )
 
-    async def _commit(self, tries: Tries, *, is_merged: bool = False) -> bus_pb2.TransactResponse:
+    async def _commit(self, tries: Tries) -> bus_pb2.TransactResponse:
         self._request.appends.extend(self._topics.values())
         loop = asyncio.get_running_loop()
         deadline = self._deadline or loop.time() + self._timeout
@@ -452,7 +463,7 @@ class Transaction:
                 failed = error  # The next round checks whether the request names offsets of the old history.
             except HoldfastError as error:
                 # One part's consumed record may be the cause, so the parts of a merge retry separately.
-                if not error.retriable or (is_merged and self._consumed and not tries.uncertain):
+                if not error.retriable or (self._parts and self._consumed and not tries.uncertain):
                     raise
                 failed = error
             delay = max(backoff.delay(failed), _RECONNECT_SECONDS if sessions else 0.0)
@@ -461,6 +472,10 @@ class Transaction:
                     raise _refused(failed) from failed
                 raise _late(failed, self._timeout) if tries.uncertain else failed
             await asyncio.sleep(delay)
+            # Otherwise, a part could take effect long after its timeout or cancellation.
+            has_failed_part = not self._consumed and any(part._has_failed for part in self._parts)
+            if has_failed_part and (not tries.uncertain or await self._revoke()):
+                raise PartWithdrawnError
 
     def _check_history(self) -> None:
         """Check that the consumed records belong to the cluster's present history.
