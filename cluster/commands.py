@@ -41,7 +41,7 @@ _ERASE_STEP = b"\xc2\x02"
 #: The first bytes of a serialised Op that holds a MeasureOp: the tag of field 45.
 _MEASURE = b"\xea\x02"
 
-#: The bytes of framing for each entry and for each operation.
+#: Framing adds this many bytes to each entry and to each operation.
 ENTRY_OVERHEAD = _HEAD.size
 OP_OVERHEAD = _OP.size
 

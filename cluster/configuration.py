@@ -22,7 +22,7 @@ from holdfast.storage.configuration import read_applied
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: The maximum size of a cluster. Each broker gets the whole log from the leader, so more are not faster.
+#: A cluster has at most this many brokers. More would not be faster, because each broker gets the whole log.
 MAX_MEMBERS = 32
 #: A configuration remembers this many promotions. All of them must fit into a handshake.
 MAX_PARENTS = 8

@@ -111,7 +111,7 @@ class Engine:
         self._next_commit = float("-inf")
         self._full = False
         self._usage: Usage | None = None
-        # Free space is measured every turn once it is less than two turns can write.
+        # The engine measures the free space in every turn once two turns could use it up.
         self._near_full = 2 * (settings.turn_append_bytes + settings.max_op_bytes)
         self._delivered: tuple[object, ...] = ()
         self._again = False
@@ -411,7 +411,7 @@ class Engine:
         if core.leading:
             queued = any(self._transport.backlog(voter.node_id) for voter in core.roster.voters)
             if queued and self._clock.monotonic() < latest:
-                return  # The announcement would be stuck behind the queued frames until after the pause.
+                return  # Postpone the pause, because its announcement would wait behind the queued frames.
             core.shipper.announce_pause(min(seconds, self._settings.max_pause))
         self._standstill = None
         work()
@@ -462,8 +462,8 @@ class Engine:
         if settings.early_results:
             self._report(completed=requests)
         if journal.needs_commit:
-            # A leader could delay its flush while both followers keep up, and count only their copies. That
-            # does not raise throughput, and it worsens the slowest deliveries.
+            # The leader always flushes its own copy. Relying on two followers instead does not raise
+            # throughput, and it makes the slowest deliveries slower.
             before = clock()
             core.persist_store()
             flushed = True

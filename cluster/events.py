@@ -21,9 +21,9 @@ class TurnCompleted:
     applied_entries: int
     applied_ops: int
     flushed: bool
-    tick_s: float  # receiving, append, apply and shipping
+    tick_s: float  # This is the time for receiving, appending, applying and sending entries.
     apply_s: float
-    commit_s: float  # the flush
+    commit_s: float  # This is the time for the flush.
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +36,9 @@ class ProposalTimings:
     index: int
     ops: int
     bytes: int
-    queued_s: float  # the oldest operation: from propose() to the append
-    replicate_s: float  # from the append until a majority had it and its turn to apply came
+    queued_s: float  # The oldest operation waited this long between ``propose()`` and the append.
+    # This is the time from the append until the entry was committed and next to be applied.
+    replicate_s: float
     apply_s: float
 
 
@@ -159,7 +160,7 @@ class LogTruncated:
 @dataclass(frozen=True, slots=True)
 class LogTrimmed:
     base_index: int
-    rows_visited: int  # deleted, or kept for their batches
+    rows_visited: int  # This counts the rows that were deleted, and those that were kept for their batches.
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +190,7 @@ class DamageFound:
     """Reports a damaged row, which is not served. If it is ``repairable``, other nodes are asked for it."""
 
     table: str
-    index: int | None  # of a log entry
+    index: int | None  # This is the log index, if the damaged row is a log entry.
     repairable: bool
 
 
@@ -216,7 +217,7 @@ class ScrubStepped:
     rows: int
     bytes: int
     damaged: int
-    finished: bool  # everything has been read once more
+    finished: bool  # If true, the scrub has completed a pass over all rows.
 
 
 @dataclass(frozen=True, slots=True)

@@ -121,7 +121,7 @@ _BOUNDS = {
     "rate_limit": (1, Rate.MAX_RECORDS),
     "rate_limit_seconds": (1, Rate.MAX_SECONDS),
 }
-#: These fields never change, because records in flight and retry rows would change their meaning.
+#: These fields never change, because a change would alter the meaning of retry rows and of records in flight.
 _FIXED = tuple(field for field, each in _SETTINGS.items() if each.fixed)
 #: A conflict names the first of these fields that differs.
 _COMPARED = (
@@ -457,7 +457,8 @@ def _check_together(d: Definition) -> None:
     if d.dead_letter_topic and d.reads(d.dead_letter_topic):
         raise _invalid("dead_letter_topic", f"{d.dead_letter_topic!r} is a topic the group reads")
     if d.semantics == Semantics.AT_MOST_ONCE:
-        # A record is settled before its delivery, so there are no retries and no ack for a key to wait for.
+        # An at-most-once record is settled before its delivery. So it is never retried, and a key has no ack
+        # to wait for.
         if d.ordering == Ordering.KEY:
             raise _invalid("ordering", "by key needs semantics other than at_most_once")
         if d.max_attempts:

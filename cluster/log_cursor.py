@@ -13,7 +13,7 @@ from holdfast.storage.port import Reader
 STEP_WORK = 8_000
 #: The work of handling an index row, and of passing over a row that is not wanted.
 ROW_WORK, _UNWANTED_ROW_WORK = 20, 4
-#: So many bytes of a batch cost as much as one record.
+#: Reading this many bytes of a batch costs as much as looking up one record.
 _BYTES_PER_RECORD = 256
 
 

@@ -72,7 +72,7 @@ class PeerMessage(msgspec.Struct, frozen=True):
 
     node_id: str
     frame: peer_pb2.PeerFrame
-    #: The commands of an append's entries, when the transport kept them out of the frame; else none.
+    #: The transport puts the commands of an append's entries here if it kept them out of the frame.
     commands: Sequence[bytes] = ()
 
 
@@ -86,7 +86,7 @@ class PeerActive:
 TransportEvent = PeerConnected | PeerDisconnected | PeerMessage | PeerActive | PeerRefused
 
 
-#: The reason of a refusal that may end at any moment: another process has the peer's name.
+#: This refusal means that another process has the peer's name, so the refusal may end at any moment.
 IN_USE = "IN_USE"
 
 
@@ -157,5 +157,5 @@ class Transport(Protocol):
     def close(self) -> None: ...
 
 
-#: Typed events for telemetry; must not raise and must not block.
+#: This function receives typed events for telemetry. It must not raise or block.
 EventSink = Callable[[object], None]

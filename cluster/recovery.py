@@ -18,8 +18,8 @@ from holdfast.storage.incarnation import Incarnation
 from holdfast.storage.membership import Membership
 from holdfast.storage.port import Reader, Writer
 
-#: Released clients ignore a leader whose term is below one that they have seen. So a new history begins far
-#: above the terms that the old one can have reached since.
+#: Released clients ignore a leader whose term is lower than a term that they have seen. So a new history
+#: skips this many terms, far more than the old history can have used meanwhile.
 _SKIPPED_TERMS = 10_000
 
 

@@ -34,7 +34,7 @@ from holdfast.v1 import log_pb2
 
 #: After this many redrives, a record is redriven only by force.
 MAX_REDRIVES = 3
-#: ``Redrive.plan`` raises these errors for a letter that stays listed.
+#: ``Redrive.plan`` raises these errors for a dead letter that cannot be redriven and stays in the list.
 REFUSALS = FailedPreconditionError, RecordTooLargeError, RedriveLoopError, UnknownTopicError
 
 _ANY_SIZE = 1 << 32

@@ -15,7 +15,8 @@ _MEASURE_SHARE = 1 / 2
 _COMPACTION_SHARE = 3 / 8
 _FAILURE_SHARE = 1 / 4
 _GROWTH_SHARE = 1 / 2
-#: These operations add rows, and nobody needs them to empty a cluster. A transaction stores its result.
+#: These operations add rows, and none of them is needed to free space. A transaction counts because it stores
+#: its result.
 _GROWING = frozenset(("create_topic", "set_schema", "set_schedule", "set_route", "start_replay", "transact"))
 _NO_TRACEBACK = "(not stored: the brokers were full)"
 
@@ -33,7 +34,8 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         if _failures(op):
             return not others_fuller and missing <= _FAILURE_SHARE * spare
         if op.transact.consume:
-            # An exactly-once group acknowledges in this way, and the stored result expires by itself.
+            # An exactly-once group acknowledges with a transaction, and the transaction's stored result
+            # expires by itself.
             return missing <= spare
         grows = op.WhichOneof("op") in _GROWING
         return not grows or (not others_fuller and missing <= _GROWTH_SHARE * spare)
@@ -41,7 +43,8 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         return missing <= _MEASURE_SHARE * spare
     if not op.rewrite.compaction:
         return missing <= _MOVE_SHARE * spare
-    # A move frees more than it writes. A compacted batch only takes more space while its old entry stays.
+    # A move frees more space than it takes. A compacted batch takes extra space for as long as its old entry
+    # stays.
     return not others_fuller and missing <= _COMPACTION_SHARE * spare
 
 

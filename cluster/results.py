@@ -155,31 +155,34 @@ class EngineStatus:
     peers: tuple[PeerStatus, ...]
     accepting_writes: bool
     pending_proposals: int
-    #: It does not vote yet: it lost its disk, or is a learner. A standby has joined without a vote.
+    #: If true, the node does not vote yet, because it lost its disk or is a learner. A standby never votes,
+    #: but counts as joined.
     joining: bool = False
-    #: The newest configuration in the log, and its index. Without one: that of the settings, and 0.
+    #: This is the newest configuration in the log, followed by its index. If the log has none, the settings
+    #: supply it, with index 0.
     configuration: Configuration | None = None
     configuration_index: int = 0
     level: LevelStatus = LevelStatus(FIRST, FIRST)
     #: False while this node leads and refuses publishes, or at least large ones, for lack of space.
     has_room: bool = True
-    #: Names its data directory.
+    #: This is the random name of the node's data directory.
     directory: bytes = b""
-    #: The id of its log's history; empty until it knows one.
+    #: This is the id of the log's history. It is empty until the node knows the id.
     history: bytes = b""
     #: The members that had another history, or another version of the log, when they were last heard.
     other_histories: frozenset[str] = frozenset()
-    #: Another version of its log has a leader, and its own has none.
+    #: If true, another version of this node's log has a leader, while this node's version has none.
     is_left_behind: bool = False
-    #: The name and the peer address of each process that was refused because the original answers.
+    #: This lists the name and peer address of each copied broker that was refused because the original still
+    #: answers.
     refused_copies: tuple[tuple[str, str], ...] = ()
-    #: The histories that promotions have replaced with this one.
+    #: Promotions have replaced these histories with the present history.
     parent_histories: tuple[bytes, ...] = ()
-    #: Why it is fenced after a promotion; empty if it is not.
+    #: This says why the node is fenced after a promotion, or is empty if the node is not fenced.
     fence: str = ""
-    #: The voters that its leader reaches, and to which it has no link.
+    #: The leader reaches these voters, but this node has no link to them.
     missing_links: tuple[str, ...] = ()
-    #: It is empty, knows of no cluster, and may not found one without an operator.
+    #: If true, the node is empty, knows no cluster, and may found one only at an operator's request.
     waits_for_founding: bool = False
     #: This node has given up the transfer of leadership that was requested last.
     transfer_aborted: bool = False

@@ -29,7 +29,8 @@ _ROW_BYTES = 2 * KIB
 _TABLES = tuple(Table)
 #: This sorts before every key.
 _FIRST = b""
-#: This replaces an unreadable base index of the log. It exceeds every index, so no entry counts as missing.
+#: The scrub uses this value if it cannot read the log's base index. The value exceeds every index, so no
+#: entry counts as missing.
 _UNKNOWN = 1 << 64
 
 
@@ -40,7 +41,7 @@ class ScrubCounters:
     rows: int = 0
     bytes: int = 0
     damaged: int = 0
-    #: How often everything has been read.
+    #: The scrub has completed this many passes over all rows.
     passes: int = 0
 
 

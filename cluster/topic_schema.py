@@ -13,7 +13,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import schemas_pb2
 
-#: One unit of a budget's work (``conditions.budget``) is worth so many steps of a validator.
+#: One unit of a budget (``conditions.budget``) pays for this many steps of a validator.
 STEPS_PER_WORK = 10
 #: Explaining a violation takes about this many times the work of finding it.
 _EXPLAINING = 20

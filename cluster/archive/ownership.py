@@ -12,12 +12,12 @@ from holdfast.storage.archive import ObjectRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: The file that marks a location as one cluster's archive. It holds a token that the log has too.
+#: This file marks a location as one cluster's archive. The cluster's log stores the same token as the file.
 MARKER = "holdfast-archive"
 #: In a directory, an interrupted write leaves a file with this suffix.
 UNFINISHED = ".part"
 _OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})(-[0-9a-f]{16})?\.chunks)(?:\.part)?")
-#: The folder of the traces, by which copies of a cluster notice each other.
+#: The leader writes trace files into this folder, so that copies of a cluster notice each other.
 TRACES = f"{MARKER}.traces"
 _TRACE_NAME = re.compile(rf"{re.escape(TRACES)}/([0-9a-f]+)-([0-9a-f]{{16}})")
 _CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")

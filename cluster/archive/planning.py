@@ -15,12 +15,14 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
-#: Due batches wait at most this long for an object to fill. It also bounds the span of a chunk's append
-#: times, because retention keeps a chunk until its last batch has expired.
+#: Batches that are due for the archive wait at most this long for an object to fill. The append times in a
+#: chunk also differ by at most this much, because retention keeps a chunk until its last batch has expired.
 _GATHER_US = 3_600_000_000
-#: A merged replay holds a chunk of every partition, so topics with more partitions get smaller chunks.
+#: Topics with more partitions than this get smaller chunks, because a merged replay holds one chunk of every
+#: partition in memory.
 _WIDE_TOPIC = 16
-#: A batch counts for so many more bytes, so that an object of tiny batches is bounded too.
+#: The planner adds this many bytes to each batch's size, which limits how many tiny batches fit into an
+#: object.
 _ROW_BYTES = 100
 
 

@@ -14,9 +14,9 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: A draft is full at this size, so that its entry does not hold up those of producers.
+#: A draft is full at this size, because a larger log entry would delay the entries of producers.
 MAX_BYTES = 256 << 10
-#: One call adds a row, and the holes on both sides of it.
+#: One call adds at most three rows: a batch's row, and a hole on each side of the batch.
 _ROWS_PER_CALL = 3
 
 
@@ -46,9 +46,10 @@ class RewriteDraft:
         self._compaction = compaction
         self._max_rows = max_rows
         self._bytes = 0
-        #: By topic id, partition and base offset.
+        #: The keys are (topic id, partition, base offset).
         self._changes: dict[tuple[int, int, int], _Change] = {}
-        #: For each partition: its last rewrite when the first of its rows was added.
+        #: This maps each partition to the index of its last rewrite, as read when the draft first changed the
+        #: partition.
         self._expected: dict[tuple[int, int], int] = {}
 
     def __bool__(self) -> bool:

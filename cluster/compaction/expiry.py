@@ -7,8 +7,8 @@ from holdfast.storage import partitions, topics
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
-#: A batch is waited for only in the last of this many parts of its life. So the space that waits stays in
-#: proportion to what a topic keeps, however short its retention is.
+#: Compaction waits for a batch to expire only in the last quarter of the batch's life. So the space that is
+#: not yet freed stays proportional to the topic's size, however short the retention is.
 _LAST_PART = 4
 
 
@@ -24,7 +24,8 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
     life_us = 1_000 * topic.retention_ms
     if life_us and appended_us + life_us - now_us <= min(within_us, life_us // _LAST_PART):
         return True
-    # If the batch is long overdue, the archive fails or waits for more records, and the batch may stay.
+    # A batch that is long overdue for the archive does not count as expiring, because the archive is failing
+    # or is waiting for more records.
     if topic.archive_after_ms and abs(appended_us + 1_000 * topic.archive_after_ms - now_us) < within_us:
         return True
     if not topic.retention_bytes or not state.bytes:
@@ -35,5 +36,6 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
     life_us = span_us * topic.retention_bytes // state.bytes
     if state.bytes > topic.retention_bytes and appended_us + life_us <= state.last_append_us:
         return True
-    # If the batch is long overdue, publishing has slowed down, and the batch may stay for ever.
+    # A batch that should have expired long ago does not count, because publishing has slowed down and the
+    # batch may stay forever.
     return abs(appended_us + life_us - now_us) < min(within_us, life_us // _LAST_PART)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-#: A dictionary holds the interpreter's lock while it grows or is freed. Small ones never stall the engine.
+#: The keys are spread over this many dictionaries. A dictionary holds the GIL while it grows or is freed, so
+#: a single large one would stall the engine.
 _SHARDS = 64
-#: The memory of an entry beside its key's bytes: two objects, and a slot in a table that has just grown.
+#: An entry takes this much memory in addition to its key: two objects, and its share of a hash table that has
+#: just grown.
 _ENTRY_BYTES = 150
 
 

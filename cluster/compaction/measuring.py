@@ -15,10 +15,11 @@ from holdfast.storage.port import Reader, Table
 from holdfast.storage.references import MIN_UNUSED, References
 from holdfast.v1 import log_pb2
 
-#: The work stores its progress and ends after this many steps, so that what it has found is freed meanwhile.
+#: Measuring stores its progress and ends after this many steps, so that the entries found so far can be
+#: freed.
 _MAX_STEPS = 1_000
 _MAX_ENTRIES = StateLimits().step_rows
-#: An entry up to this size is never worth a move.
+#: Moving the batches out of an entry of at most this size never frees enough space.
 _SMALL = BATCH_OVERHEAD + MIN_UNUSED
 
 
@@ -56,7 +57,8 @@ class Measuring:
             if self._collect(reader):
                 return None
         except DamagedRowError:
-            # What was measured is stored first, so that nothing else is lost if the entry has to be skipped.
+            # Store the measurements so far before raising, so that they survive if the damaged entry is
+            # skipped.
             if not self._op.below:
                 raise
         self.done = not self._op.below
@@ -95,7 +97,8 @@ class Measuring:
         if references.read(reader, search.index).batches != search.expected:
             return  # A batch was dropped during the search, so the entry is searched again.
         found = References(search.expected, sum(row.weight for row in search.rows), search.size)
-        # An entry with one batch cannot become sparse later. Its row stays short, which spares a full disk.
+        # An entry with one batch cannot become sparse later, so its size is not stored. That saves space on a
+        # full disk.
         if found.batches > 1 or found.is_sparse:
             self._op.entries.add(index=search.index, **found._asdict())
         self._op.below = self.next_index = search.index + 1

@@ -10,8 +10,8 @@ from holdfast.storage import compactions, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
-#: A round reads every record that is left. So a small change waits this long for each of them, in
-#: microseconds: a second in a partition of a thousand records, 17 minutes in one of a million.
+#: A round reads every remaining record, so a round for a small change waits this many microseconds per
+#: remaining record. That is a second for a thousand records, and 17 minutes for a million.
 _WAIT_PER_RECORD_US = 1_000
 
 
@@ -54,7 +54,9 @@ def plan_round(reader: Reader, topic_id: int, partition: int, now_us: int) -> Pl
         if routed_below is None:
             routed_below = min(_route_offsets(reader, topic, partition), default=state.next_offset)
         if below > routed_below:
-            break  # The route's target would keep the deleted keys for good.
+            # A route has not copied these deletions yet. If they expired, its target would keep the deleted
+            # keys forever.
+            break
         expired_below, waited_us = below, max(waited_us, overdue_us)
     if clean_below < state.next_offset:
         first = partitions.index_at(reader, topic_id, partition, clean_below)

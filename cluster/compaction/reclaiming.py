@@ -17,15 +17,16 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.references import UNUSED_ONE_IN
 
-#: How long an entry may wait for its batches to expire, in microseconds: usually, and on full disks.
+#: An entry waits at most this many microseconds for its batches to expire. The second value is for full
+#: disks.
 _WAIT_US = 300_000_000
 _URGENT_WAIT_US = 10_000_000
-#: On full disks, an entry is freed for one in this many of its bytes, or for two pages of the store.
+#: On full disks, an entry is freed once a 16th of its bytes, or two pages of the store, are unused.
 _URGENT_ONE_IN = 16
 _URGENT_BYTES = 8 << 10
-#: Such moves write much and free little, so a run ends after this many operations.
+#: Moves on full disks write much and free little, so a run ends after this many operations.
 _URGENT_OPS = 1_024
-#: The waiting entries that are remembered. Further ones are searched again in each run.
+#: The leader remembers at most this many waiting entries, and searches any others again in each run.
 _MAX_WAITING = 200_000
 
 
@@ -60,7 +61,7 @@ class Reclaiming:
         self._waiting = set() if waiting is None else waiting
         self._entries_left = float("inf") if max_entries is None else max_entries
         self._stored_ops = 0
-        #: The base of the log at the first step. Later entries are left to the next run.
+        #: This is the log's base index at the first step. The next run handles later entries.
         self._last_index = 0
         self._draft = RewriteDraft(on_full_disk=True)
         #: The entry that is being searched, and the weight of its batches that will soon expire.
@@ -68,7 +69,7 @@ class Reclaiming:
         self._expiring = 0
         #: The batches that are left in the entry that is being emptied.
         self._moving: list[IndexRow] = []
-        #: The entry of the draft's first batch.
+        #: This is the index of the log entry that holds the draft's first batch.
         self._draft_from = from_index
 
     def step(self, reader: Reader) -> bytes | None:
@@ -86,7 +87,8 @@ class Reclaiming:
             if self._collect(archive.outline(reader)):
                 return None
         except DamagedRowError:
-            # The draft is stored first, so that no other entry stays if this one has to be skipped.
+            # Store the draft before raising, so that the other entries are freed even if the damaged entry is
+            # skipped.
             if not self._draft:
                 raise
         if self._draft:
@@ -144,7 +146,8 @@ class Reclaiming:
     def _is_worth_freeing(self, reader: Reader, index: int) -> bool:
         found = references.read(reader, index)
         if not found.size:
-            # Of an entry that is not measured, only the bytes that rewrites have left unused are known.
+            # For an entry that was never measured, the store knows only how many bytes rewrites have left
+            # unused.
             limit = UNUSED_ONE_IN * waste.read(reader, index)
             return limit > 0 and not reader.get_slice(Table.JOURNAL, journal.row_key(index), limit, 1)
         if self._urgent:

@@ -17,7 +17,8 @@ from holdfast.v1 import log_pb2
 #: The work of finding a batch by a binary search.
 _SEARCH_WORK = 10 * ROW_WORK
 
-#: A topic's id, a partition, and the offset of a batch there; None: the batches that the entry appended.
+#: This holds a topic id, a partition and a batch's offset. An offset of None means the batches that the entry
+#: appended.
 _Place = tuple[int, int, int | None]
 
 
@@ -34,7 +35,8 @@ class WantedBatches:
         self.index = index
         self.size = self.expected = 0
         self.rows: list[IndexRow] = []
-        #: An entry can both append and rewrite in a partition, or name a batch in two operations.
+        #: This set prevents duplicates: an entry can append and rewrite in one partition, or name a batch in
+        #: two operations.
         self._positions: set[int] = set()
         self._places: list[_Place] | None = None
 

@@ -20,7 +20,7 @@ class DeadRecord(NamedTuple):
     partition: int
     offset: int
     attempts: int
-    trace_id: str = ""  # sampled or not; empty: the record has no trace
+    trace_id: str = ""  # This is empty if the record has no trace. Unsampled traces have an id too.
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,8 +31,9 @@ class GroupRebalanced:
     generation: int
     members: int
     partitions: int
-    moved: int  # partitions taken from a member that is still there
-    timed_out: int = 0  # those of them whose owner had not finished its records in time
+    moved: int  # This many partitions were taken from members that are still in the group.
+    # This many of the moved partitions had an owner that did not finish its records in time.
+    timed_out: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +95,7 @@ class OffsetsCommitted:
 
     group: str
     partitions: int
-    seconds: float  # from the first ack collected to the commit
+    seconds: float  # This is the time from the first collected ack to the commit.
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,70 +9,71 @@ from dataclasses import dataclass
 class DeliverySettings:
     """Limits how much a broker holds and sends on behalf of readers and consumers."""
 
-    #: Records of a partition handed out beyond its gap-free acked prefix; at the
-    #: bound that partition's delivery pauses until the prefix moves.
+    #: A partition delivers at most this many records beyond its floor. Then it pauses until the floor moves.
     max_unacked: int = 50_000
-    #: Members of one group, groups with members, and members on this node.
+    #: These three limit the members of one group, the groups that have members, and the members on this node.
     max_members_per_group: int = 1_000
     max_groups: int = 10_000
     max_sessions: int = 10_000
-    #: Calls of ``Receive`` that may have records of one group.
+    #: At most this many calls of ``Receive`` may hold records of one group.
     max_receivers_per_group: int = 100
-    #: The partitions of such a call wait for it so long after a change of leader, in seconds: with another
-    #: owner the tokens of its records are worth nothing.
+    #: After a change of leader, a receiver keeps its partitions for this many seconds, because its tokens
+    #: become invalid once a partition has another owner.
     receiver_seat: float = 10.0
-    #: Members that a leader keeps for such calls leave when nobody has called for so long, in seconds: in
-    #: groups with other members, which could serve their partitions, and in others.
+    #: A receiver leaves its group after this many seconds without a call of ``Receive``. The first value
+    #: applies if the group has other members that could take its partitions, and the second value otherwise.
     receiver_idle_beside_members: float = 0.5
     receiver_idle: float = 2.0
-    #: Topics one member may name, and partitions one group may read.
+    #: These two limit the topics that one member may name, and the partitions that one group may read.
     max_topics_per_member: int = 64
     max_partitions_per_group: int = 16_384
-    #: Credits a member may hold; more is refused, so that a count cannot run away.
+    #: A member may hold at most this many credits. The broker refuses more, so that the count cannot grow
+    #: without bound.
     max_credits: int = 10_000_000
-    #: Payload of one response: what a reader gets by default, and may ask for.
-    default_message_bytes: int = 1 << 20  # from 256 KiB to 4 MiB replays are equally fast
+    #: These are the default and the largest payload of one response to a reader.
+    default_message_bytes: int = 1 << 20  # Replays are equally fast from 256 KiB to 4 MiB.
     max_message_bytes: int = 4 << 20
-    #: Payload on its way to all readers of this node, to those on one connection,
-    #: and how long one may stand still while others wait for room, in seconds.
+    #: These limit the payload in transit to all readers of this node, the payload on one connection, and the
+    #: seconds for which a reader may stall while others wait for room.
     max_outgoing_bytes: int = 48 << 20
     max_outgoing_bytes_per_peer: int = 16 << 20
     stalled_after: float = 10.0
-    #: One message of a subscription's client.
+    #: A subscribing client may send messages of at most this size.
     max_request_bytes: int = 8 << 20
-    #: The default for decoded records, which take the event loop about 3 us each.
+    #: Responses with decoded records are smaller by default, because each record takes the event loop about 3
+    #: us.
     decoded_message_bytes: int = 256 << 10
-    #: Index rows looked at in one read transaction, so that a reader that skips
-    #: a long stretch lets others run.
+    #: One read transaction looks at this many index rows at most, so that a reader that skips many records
+    #: lets other tasks run.
     max_rows_per_read: int = 4_096
-    #: How long acks are batched before they are proposed, in seconds: those of members of protocol 0, and
-    #: those that somebody waits for (at most once, records are sent when they are settled).
+    #: Acks that a caller waits for are batched for this many seconds before they are proposed. This covers
+    #: members of protocol 0, and at-most-once groups, whose records are sent only once they are settled.
     commit_delay: float = 0.005
-    #: The same for all else that members of defined groups settle: nobody waits for it but ``settled()``.
-    #: Twice the delay halves the entries, which cost three brokers more than what is in them: with 64
-    #: records in flight by key they took 23 % of a leader's event loop at 5 ms, and 11 % at 10 ms.
+    #: All other acks and nacks are batched for this many seconds, because only ``settled()`` waits for them.
+    #: Doubling the delay halves the number of log entries: with 64 records in flight by key, the entries took
+    #: 23 % of a leader's event loop at 5 ms, and 11 % at 10 ms.
     settle_delay: float = 0.010
-    #: How long a member that has records out is not told what became durable, in seconds: the next
-    #: delivery carries it, which costs both sides one message less in each round.
+    #: While a member holds records, its confirmations wait this many seconds for a delivery that can carry
+    #: them. That saves one message in each round.
     confirmation_delay: float = 0.003
-    #: How long a batch waits for credits enough to be sent whole, in seconds; a
-    #: client that grants one record at a time would otherwise be sent the same
-    #: batch once per record.
+    #: A batch waits this many seconds for enough credits to be sent whole. Otherwise a client that grants one
+    #: credit at a time would get the same batch once per record.
     credit_linger: float = 0.010
-    #: A reader that waits looks again this often, in seconds: appends wake it,
-    #: the deletion of its topic and an installed snapshot do not.
+    #: A waiting reader checks the store at this interval, in seconds. An append wakes the reader, but the
+    #: deletion of its topic or an installed snapshot does not.
     idle_check: float = 1.0
-    #: How long a replay waits for a leader to say where the log ends, in seconds.
+    #: A replay waits this many seconds for a leader to confirm where the log ends.
     leader_wait: float = 2.0
-    #: How long a reader that met a damaged batch waits until it is fetched from another node, in seconds.
+    #: A reader waits this many seconds for a damaged batch to be fetched from another node.
     repair_wait: float = 2.0
-    #: Decoded batches kept for members that are handed single records of them.
+    #: The cache of decoded batches has this size. It serves members that get single records of a batch.
     batch_cache_bytes: int = 32 << 20
-    #: The broker's heartbeat interval until a member has been told the group's, in seconds.
+    #: The broker sends heartbeats at this interval, in seconds, until it has told the member the group's
+    #: interval.
     first_heartbeat: float = 1.0
-    #: Concurrent Replay calls on this node.
+    #: At most this many Replay calls run on this node at once.
     max_replays: int = 1_000
-    #: Bound of one proposal or barrier made on behalf of a session, in seconds.
+    #: A proposal or a read barrier for a session times out after this many seconds.
     call_timeout: float = 5.0
     #: How long a member keeps its leases after its stream has ended, in seconds.
     rejoin: float = 1.5

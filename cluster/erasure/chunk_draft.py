@@ -13,7 +13,7 @@ from holdfast.storage import chunks, journal, partitions, rewrites
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
 
-#: A draft holds its chunks in memory, and they become one object.
+#: A draft is limited to this size, because it holds its chunks in memory and uploads them as one object.
 _MAX_BYTES, _MAX_CHUNKS = 8 << 20, 64
 
 
@@ -26,7 +26,7 @@ class ChunkDraft:
 
     def __init__(self) -> None:
         self.removed = 0
-        #: The batches of each stored chunk as they are to be, by base offset.
+        #: This maps each stored chunk to the new index rows of its batches, by base offset.
         self._rows: dict[ChunkRow, dict[int, IndexRow]] = {}
         self._bytes = 0
 
@@ -57,7 +57,8 @@ class ChunkDraft:
             stored = partitions.index_scan(reader, row.topic_id, row.partition, chunk.base_offset)
             self._rows[chunk] = {each.base_offset: each for each in islice(stored, chunk.batches)}
             self._bytes += chunk.size
-        # The index of the step's own entry is not known yet. This one lies above all earlier changes too.
+        # The index of this step's entry is not known yet. The next index will do, because it is above all
+        # earlier changes.
         changed_at = journal.read_meta(reader).applied_index + 1
         new = replace(row, removed=removed_bits(row, offsets), changed_at=changed_at)
         if new.removed_count == row.count:

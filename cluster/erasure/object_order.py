@@ -12,7 +12,7 @@ from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
-#: The leader downloads and holds about this much at a time.
+#: The leader downloads and holds about this many objects and bytes at a time.
 _MAX_OBJECTS, _MAX_BYTES = 16, 16 << 20
 
 
@@ -22,7 +22,8 @@ class ObjectOrder:
     def __init__(self, number: int) -> None:
         self._number = number
         self._reached: dict[tuple[int, int], int] = {}
-        #: The offsets from the first to the last chunk that could not be searched.
+        #: This maps each partition to the offsets from its first to its last chunk that could not be
+        #: searched.
         self._skipped: dict[tuple[int, int], range] = {}
 
     def upcoming(self, r: Reader) -> list[list[ChunkRow]]:

@@ -21,9 +21,10 @@ from holdfast.v1 import log_pb2
 
 _INDEX = struct.Struct(">Q")
 _NOTHING = log_pb2.Op()
-#: Compaction finds an entry's batches by these messages, which hold no text of users.
+#: These messages are kept, because compaction finds an entry's batches by them. They hold no text of users.
 _BATCH_MESSAGES = (log_pb2.AppendOp, log_pb2.BatchRewrite)
-#: The caller's name stays, so that entries with only publishes stay whole and can repair any peer.
+#: The caller's name is kept too, so that an entry with only publishes stays unchanged and can repair any
+#: peer.
 _PRINCIPAL = log_pb2.Op.DESCRIPTOR.fields_by_name["principal"].full_name
 
 

@@ -117,14 +117,16 @@ def configuration(settings: EngineSettings) -> SyncObjConf:
     """Build PySyncObj's settings from the engine's."""
     return SyncObjConf(
         autoTick=False,
-        appendEntriesUseBatch=True,  # Fault 23: this disables the notifier pipe.
-        dynamicMembershipChange=False,  # Fault 15: the library's membership changes are unsafe.
+        appendEntriesUseBatch=True,  # This disables the notifier pipe; see fault 23 in cures.py.
+        # The library's membership changes are unsafe; see fault 15 in cures.py.
+        dynamicMembershipChange=False,
         raftMinTimeout=settings.election_min,
         raftMaxTimeout=settings.election_max,
         appendEntriesPeriod=settings.heartbeat,
         leaderFallbackTimeout=settings.leader_fallback,
         connectionTimeout=max(3.5, settings.election_max),
-        appendEntriesBatchSizeBytes=1 << 62,  # Fault 16: an entry is never split.
+        # This size keeps the library from splitting an entry; see fault 16 in cures.py.
+        appendEntriesBatchSizeBytes=1 << 62,
         commandsWaitLeader=True,
         fullDumpFile=None,
         journalFile=None,

@@ -12,7 +12,8 @@ from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, NoLeaderError, OutcomeUnknownError
 from holdfast.v1 import log_pb2, peer_pb2
 
-#: The messages for a deadline that passed before the operation was appended, and for one that passed later.
+#: The first message is for a deadline that passed before the operation was appended, and the second for a
+#: later timeout.
 TOO_LATE = "the deadline passed; nothing was done"
 UNKNOWN_BY_NOW = "the deadline passed; the outcome is not known"
 

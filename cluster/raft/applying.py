@@ -85,7 +85,8 @@ class Applying(RaftParts):
                 leaderships.apply(self.store.writer(), index, term or 0, command.data)
             elif command.kind == CONFIGURATION and not self._apply_configuration(index):
                 break
-            # Fault 13: advance whatever the results were. Only a failing store stops at an entry.
+            # Advance even if an operation failed (fault 13 in cures.py). Only a failure of the store stops at
+            # an entry.
             self._SyncObj__raftLastApplied = index
             journal.set_applied(index)
             self.applied_entries += 1
@@ -113,7 +114,8 @@ class Applying(RaftParts):
         if not self.roster.may_apply(present, former, index):
             return False
         if former is None or former.level != present.level:
-            # This makes groups check their topics again, and stores the groups that level 1 kept in memory.
+            # This makes the groups check their topics again, and store any state that level 1 kept only in
+            # memory.
             self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # The state machine must read the feature level again.

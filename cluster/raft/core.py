@@ -68,8 +68,8 @@ from holdfast.cluster.raft.voting import Voting
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store
 
-#: These frames make the receiver step down if their term is higher. Appends and vote requests are absent
-#: because PySyncObj handles them, and queries because they must not disturb a leader.
+#: These frames make the receiver step down if their term is higher. PySyncObj itself handles appends and vote
+#: requests, and queries must not disturb a leader.
 _STEP_DOWN = frozenset({"append_reply", "vote_reply", "snapshot_reply", "join_reply"})
 
 
@@ -268,7 +268,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         if commands:
             self._on_append(follower, frame, now, commands)
         elif handler is None:
-            # A client of that peer has asked for something, and will wait until the peer has applied it.
+            # A client of this peer waits until the peer has applied new entries, so the leader must stop
+            # batching them.
             follower.unread = False
             self.host.receive(node_id, kind, frame, now)
         else:
@@ -292,7 +293,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         if follower is None:
             if self.greeting.is_stranger(event.node_id, event.hello):
                 self._drop(event.node_id, "stranger")
-                # Only a new link can admit this peer later, so the present link must not stay up.
+                # Close the link, because a peer that becomes a member later is admitted only when it connects
+                # again.
                 self.transport.disconnect(event.node_id, "it is not a member of the cluster")
                 return
             follower = self.followers[event.node_id] = Follower(PeerNode(event.node_id))

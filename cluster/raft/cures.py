@@ -42,23 +42,25 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Cures:
-    keep_matching_entries: bool = True  # 1: an append never truncates what matches
-    next_index_forward: bool = True  # 2: an ack never moves the next index back
-    snapshot_commit_zero: bool = True  # 3: a snapshot chunk moves no commit index
-    halt_on_bad_snapshot: bool = True  # 4: a failed load acks nothing
-    hold_until_durable: bool = True  # 6: acks and votes leave after the commit
-    leader_counts_durable: bool = True  # 9: the leader's own copy counts when durable
-    drop_stale_replies: bool = True  # 10: replies of another term or run are dropped
-    count_voters_once: bool = True  # 11: members only, each once per term
-    commit_within_confirmed: bool = True  # 1, 12: commit <= prev + len(entries), <= durable end
-    refuse_foreign_kinds: bool = True  # 14, 15: no version or membership entries
-    check_snapshot_chunks: bool = True  # 17: id, offset and CRC of every chunk
-    answer_stale_leader: bool = True  # 20: a deposed leader is told at once
-    confirm_reads: bool = True  # 20: a read barrier needs a round of heartbeats
-    pre_vote: bool = True  # 21
-    leader_stickiness: bool = True  # 21: a voter that hears a leader refuses candidates
-    joining_does_not_vote: bool = True  # 26: a node with an empty disk votes only once that is harmless
-    fail_jumped_waiters: bool = True  # 22: a snapshot over a waiter's index ends the wait
+    keep_matching_entries: bool = True  # Fault 1: an append never truncates entries that match.
+    next_index_forward: bool = True  # Fault 2: an ack never moves the next index back.
+    snapshot_commit_zero: bool = True  # Fault 3: a snapshot chunk does not move the commit index.
+    halt_on_bad_snapshot: bool = True  # Fault 4: a snapshot that fails to load is not acknowledged.
+    hold_until_durable: bool = True  # Fault 6: acks and votes are sent only after the flush.
+    leader_counts_durable: bool = True  # Fault 9: the leader's own copy counts only once it is durable.
+    drop_stale_replies: bool = True  # Fault 10: replies from another term or process are dropped.
+    count_voters_once: bool = True  # Fault 11: only members' votes count, each once per term.
+    # Faults 1 and 12: the commit index passes neither the end of the append nor the end of the durable log.
+    commit_within_confirmed: bool = True
+    # Faults 14 and 15: PySyncObj's entries for versions and members are refused.
+    refuse_foreign_kinds: bool = True
+    check_snapshot_chunks: bool = True  # Fault 17: the id, offset and CRC of every chunk are checked.
+    answer_stale_leader: bool = True  # Fault 20: a deposed leader learns of the new term at once.
+    confirm_reads: bool = True  # Fault 20: a read barrier needs a round of heartbeats.
+    pre_vote: bool = True  # Fault 21: a candidate asks for pre-votes first.
+    leader_stickiness: bool = True  # Fault 21: a voter that hears from a leader refuses candidates.
+    joining_does_not_vote: bool = True  # Fault 26: a node with an empty disk votes only once that is safe.
+    fail_jumped_waiters: bool = True  # Fault 22: a proposal stops waiting when a snapshot covers its index.
 
 
 ALL = Cures()

@@ -72,7 +72,8 @@ class Follower:
         self.standby = False
         #: The index of the configuration that removed the peer, until the peer has received it; otherwise 0.
         self.leaving_at = 0
-        #: Whether the peer's votes and acks count. They do not if a voter's data directory has changed.
+        #: If false, the peer's votes and acks do not count, because it is a voter whose data directory has
+        #: changed.
         self.trusted = True
         self.connected = False
         self.connected_at = 0.0
@@ -90,7 +91,8 @@ class Follower:
         self.confirmed_term = 0
         self.confirmed_index = 0
         self.confirmed_directory = b""
-        #: The peer's applied index at that ack. A later leader may replace entries after it, but none before.
+        #: This was the peer's applied index at its last ack. A later leader may replace only the entries
+        #: after this index.
         self.reached_index = 0
         #: The peer's process is known to be gone.
         self.link_broken = False
@@ -139,11 +141,11 @@ class Follower:
         self.unread = False
         #: The voters to which the peer had no link at its last ack.
         self.unlinked: tuple[str, ...] = ()
-        #: The newest entry that the peer confirmed before it was committed. The fastest voters have the
-        #: highest values.
+        #: This is the newest entry that the peer confirmed before the entry was committed. The fastest voters
+        #: have the highest values.
         self.decisive_index = 0
-        #: The time, and the log's last index and appended bytes, when the leader last held nothing back
-        #: from the peer.
+        #: These fields record the time, the last index and the appended bytes when the peer was last sent the
+        #: whole log.
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0

@@ -43,7 +43,8 @@ class Following(RaftParts):
             and not self.roster.votes
             and self.roster.configuration.is_standby(self.node_id)
         ):
-            # Store the commit index even when idle: after a promotion, only cuts up to it stay valid.
+            # Store the commit index even when idle, because after a promotion only cuts up to that index stay
+            # valid.
             journal.flush_commit_index()
         verdict = examine(
             append, messages.entries_of(append, commands), journal, self._SyncObj__raftCommitIndex, self.cures
@@ -51,8 +52,9 @@ class Following(RaftParts):
         no_room = False
         if verdict.entries and verdict.success:
             size = ENTRY_OVERHEAD + sum(len(command.data) for command, _, _ in verdict.entries)
-            # Refusing an entry also blocks later deletions, which would free space. So a follower keeps its
-            # reserve only if it has reported that it is full, and the leader has a majority without it.
+            # Refusing an entry also blocks later deletions, which would free space. So a follower protects
+            # its reserve only if it has reported that it is full and the leader has a majority without this
+            # follower.
             needed = append.quorum_full or not self.storage_low
             no_room = size > self.disk_room if needed else self.no_room or size > self.room
             if not no_room:

@@ -34,7 +34,8 @@ class Forwarding:
         self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
-        #: Maps each leader that got forwarded operations to the last time when no other leader was known.
+        #: This maps each leader that was sent forwarded operations to the last time at which no other leader
+        #: was known.
         self._led_at: dict[str, float] = {}
         #: Nothing is sent to the leader before this monotonic time.
         self.blocked_until = 0.0

@@ -69,8 +69,8 @@ def examine(
     elif journal.term(prev) != prev_term:
         if prev <= commit_index:
             raise LogConflictError(f"the leader's entry {prev} is not the one committed here")
-        # The next try starts below the whole run of the conflicting term, and
-        # never below what is committed: repair takes one round trip per term.
+        # The leader's next try starts before all entries of the conflicting term, but not before the commit
+        # index. So the logs match again after one round trip per term.
         hint = max(commit_index, journal.term_start(prev) - 1)
         return _heartbeat(journal, False, 0, commit_index, hint)
 

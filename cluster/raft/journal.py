@@ -114,7 +114,8 @@ class StoreJournal:
         self._cache_low = self.last_index + 1
         self.last_term = self._terms[-1]
         self._last = (_BASE, self.last_index, self.last_term)
-        # About once per MiB, a mark records an entry's index and ``appended_bytes`` at that entry.
+        # About once per MiB, the journal notes an entry's index together with the value of ``appended_bytes``
+        # at that entry.
         self._marks: deque[tuple[int, int]] = deque()
         #: Bytes of the commands that were appended since the journal was loaded.
         self.appended_bytes = 0
@@ -165,13 +166,13 @@ class StoreJournal:
             return []
         try:
             if self._store.writer().get(Table.META, rows.DAMAGE_KEY) is not None:
-                return []  # The damage may have hidden some of them.
+                return []  # Report no leaderships, because the damage may have hidden some.
             found = leaderships.read(self._store.writer())
             for start, term in zip(self._starts, self._terms, strict=True):
                 if start > self.applied_index and (first := self.command(start)).kind == NO_OP and first.data:
                     found.append(leaderships.begun_by(start, term, first.data))
         except DamagedRowError:
-            return []  # A table with a gap would look like another version.
+            return []  # A list with a gap would look like another version of the log.
         return found
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:
@@ -212,8 +213,8 @@ class StoreJournal:
             if term != self._terms[-1]:
                 self._starts.append(index)
                 self._terms.append(term)
-            # Terms never decrease along the log, so the end of a run of one
-            # term is found by bisection: a start does not read the log.
+            # Terms never decrease along the log, so bisection finds the end of each term, and a start need
+            # not read the whole log.
             low, high = index, self.last_index
             while low < high:
                 middle = (low + high + 1) // 2

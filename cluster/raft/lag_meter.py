@@ -10,7 +10,7 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import StandbyLag
 
-#: At this many samples of the log's size, they are thinned to gaps of at least a share of their age.
+#: Once there are this many samples of the log's size, the meter thins them out. Older samples get wider gaps.
 _MAX_MARKS = 4096
 _SHARE_OF_AGE = 0.02
 

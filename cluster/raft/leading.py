@@ -32,16 +32,16 @@ class Leading(RaftParts):
         reply = frame.append_reply
         commit = self._SyncObj__raftCommitIndex
         if not reply.success or reply.match_index > commit or reply.match_index < self.journal.last_index:
-            # Only an ack for a fully committed log needs no tick, as it leaves nothing to commit or send.
+            # Every reply needs a tick, except an ack for a fully committed log, which leaves nothing to
+            # commit or send.
             self.needs_tick = True
         follower.replied(now)
         follower.storage_low = reply.storage_low
         follower.joining = reply.joining
         follower.applied_index = reply.applied_index
         if follower.unread and not reply.unread:
-            self.needs_tick = (
-                True  # The follower's new reader may be waiting for entries that were held back.
-            )
+            # The follower's new reader may be waiting for entries that were held back.
+            self.needs_tick = True
         follower.unread = reply.unread
         counts = follower.trusted and not reply.uncounted
         if counts:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from holdfast.cluster.ports import Clock
 
-#: The microseconds that the log clock advances per second while it waits for the wall clock to catch up.
+#: While the log clock is ahead of the wall clock, it advances by only this many microseconds per second.
 _SLOWER_US = 900_000
 
 #: Clocks that differ by this many microseconds are not merely imprecise: one of them is wrong.

@@ -10,8 +10,8 @@ from holdfast.v1 import errors_pb2, log_pb2, peer_pb2
 
 PeerFrame = peer_pb2.PeerFrame
 
-#: Appends with other kinds of entry are refused (faults 14, 15), because PySyncObj would unpickle its own
-#: kinds 2 and 3, for members and versions. Brokers of the first release refuse ``CONFIGURATION`` too.
+#: Appends with other kinds of entry are refused, because PySyncObj would unpickle its own kinds 2 and 3
+#: (faults 14 and 15 in cures.py). Brokers of the first release also refuse ``CONFIGURATION``.
 COMMAND = 0
 NO_OP = 1
 CONFIGURATION = 4

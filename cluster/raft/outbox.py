@@ -18,7 +18,8 @@ class Outbox:
         self._transport = transport
         self._hold = hold
         self._held: list[tuple[str, PeerFrame] | None] = []
-        #: For each node, the position of its last success ack in ``_held``, and the confirmed index.
+        #: This maps each node to the position of its last successful ack in ``_held``, and to the index that
+        #: the ack confirms.
         self._last_ack: dict[str, tuple[int, int]] = {}
 
     def send(self, node_id: str, frame: PeerFrame) -> bool:

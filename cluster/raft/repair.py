@@ -54,7 +54,7 @@ _HEAD = struct.Struct(">QQB")
 
 #: The maximum number of pending repairs. The scrub finds further damaged rows again later.
 MAX_WANTED = 1024
-#: The maximum number of rows requested at once. It is small because a row may be a whole entry.
+#: A node requests at most this many rows at once. The number is small because one row may hold a whole entry.
 _MAX_ASKED = 4
 #: The maximum number of unprocessed damage reports from other threads.
 _MAX_REPORTS = 4096
@@ -82,7 +82,7 @@ class _Wanted:
     next_at: float
     #: This node's applied index when it found the damage.
     found_at: int
-    #: A later applied index at which a peer had no index row of this key, or 0.
+    #: If a peer had no index row with this key, this is the peer's applied index. Otherwise it is 0.
     absent_at: int = 0
     #: This node cannot apply or ship the log without the row.
     needed: bool = False
@@ -202,7 +202,8 @@ class Repair:
             # If the row is readable now, the reporter saw a snapshot from before its repair.
             wanted = None if well else self._add(damage)
             if well and token is None:
-                # A search can also miss a key that is out of order. After a commit, the scrub sees which.
+                # A search can also miss a row because a damaged key is out of order. Commit, so that the
+                # scrub can find that key.
                 core.commit_store()
                 core.store.commit()
             if needed and not well and not damage.is_repairable and core.leading and core.followers:
@@ -251,7 +252,7 @@ class Repair:
         core = self._core
         settings = core.settings
         if 0 < wanted.absent_at <= core.journal.applied_index:
-            # No row of this key belongs to the state, so the key itself is damaged.
+            # The replicated state has no row with this key, so the key itself is damaged.
             self._add(damaged_table(wanted.table))
         alone = not core.followers
         if (alone or now >= wanted.since + settings.repair_deadline) and not self._may_go_on(wanted):
@@ -440,7 +441,8 @@ class Repair:
     def _suffices(self, index: int, command: Command) -> bool:
         """Tell whether a peer's entry is usable here, although a vacuum may have stripped it."""
         stripped, journal = stripped_at(*command), self._core.journal
-        # An entry of the live log may be shipped, and only a whole one can be applied.
+        # A stripped entry suffices only below the log's base, because later entries may be sent to followers,
+        # who need them whole.
         return not stripped or (index <= journal.base_index and stripped <= journal.applied_index)
 
     def _note_unvacuumed(self, index: int, command: Command, follower: Follower) -> None:

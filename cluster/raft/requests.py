@@ -62,7 +62,7 @@ class Requests:
         self.storage_full = False
         #: The bytes that may be appended before the next check of free space.
         self.room = 1 << 62
-        #: The part of the storage reserve, in bytes, within which followers still accept entries.
+        #: Followers still accept entries that use this many bytes of the storage reserve.
         self.spare = 0
         #: The size of the largest operation refused for lack of space. It returns to 0 once that size fits.
         self.refused_bytes = 0
@@ -166,7 +166,8 @@ class Requests:
                 cost = length + _OP_OVERHEAD
                 op = self._fit_reserve(proposal.op) if cost > self.room or self.storage_full else proposal.op
                 if op is None:
-                    # Refuse all records until the next check of space, so that none overtakes this one.
+                    # Refuse all records until the next check of free space, so that no later record overtakes
+                    # this record.
                     self.storage_full = True
                     self.refused_bytes = max(self.refused_bytes, cost)
                     self._answers.fail(proposal, _full())

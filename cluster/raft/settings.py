@@ -20,17 +20,17 @@ class EngineSettings:
     election_max: float = 0.8
     #: A node that started with an empty store queries its peers at this interval.
     join_query: float = 0.1
-    #: If a majority of the members is empty, a node waits this long for the rest before it founds a
-    #: cluster.
+    #: If a majority of the members have empty stores, a node waits this long for the others before it founds
+    #: a cluster.
     birth_wait: float = 1.0
     #: A leader that hears no majority for this long steps down. A peer that is silent for this long is down.
     leader_fallback: float = 1.2
-    #: Followers wait at most so much longer for a leader that has announced a pause.
+    #: Followers wait at most this much longer for a leader that has announced a pause.
     max_pause: float = 5.0
-    #: Delay before a pre-vote after the leader's link broke: random in this range.
+    #: After the link to the leader breaks, a follower waits a random time in this range before its pre-vote.
     broken_link_min: float = 0.005
     broken_link_max: float = 0.04
-    #: Without ``batch_interval``, a follower hears of a new commit index at the latest after this long.
+    #: Without ``batch_interval``, the leader sends a new commit index to a follower within this time.
     commit_notice: float = 0.002
     #: A proposal waits this long for a leader to be known.
     leader_wait: float = 1.0
@@ -58,9 +58,10 @@ class EngineSettings:
     window_bytes: int = 8 * MIB
     window_messages: int = 256
     cache_bytes: int = 32 * MIB
-    #: Followers without readers are fed in batches, one per interval (``pacing.py``); 0: never.
+    #: Followers without readers get their entries in batches at this interval; see ``pacing.py``. 0 turns
+    #: batching off.
     batch_interval: float = 0.0
-    #: A batch of this size leaves at once.
+    #: A batch is sent at once when it reaches this size.
     batch_bytes: int = 64 * KIB
 
     # -- apply
@@ -69,9 +70,9 @@ class EngineSettings:
     #: A turn stops applying after this long, so that heartbeats are not delayed.
     apply_time: float = 0.02
 
-    # -- log trimming: what is kept behind the applied index, whichever is less,
-    # for followers that were away for a moment, and for those that lag. Only the bytes limit what is
-    # kept for standbys (``trimming.py``).
+    # -- log trimming: the log keeps this many applied entries or bytes, whichever is less.
+    # These limits serve followers that lag or were briefly away. For standbys, only the limit in bytes
+    # applies; see ``trimming.py``.
     keep_entries: int = 8_192
     keep_bytes: int = 256 * MIB
     keep_entries_for_laggards: int = 200_000
@@ -79,7 +80,7 @@ class EngineSettings:
     trim_rows_per_turn: int = 256
 
     # -- storage
-    #: Below this much room appends of clients are refused...
+    #: The leader refuses the appends of clients when it has less room than this.
     storage_reserve: int = 256 * MIB
     #: A follower refuses entries when it has less room than this.
     follower_reserve: int = 128 * MIB
@@ -100,14 +101,16 @@ class EngineSettings:
     # -- members and feature level
     #: This node's site, in lower case. Only the site in the configuration decides whether the node votes.
     site: str = ""
-    #: Empty members found a cluster by themselves. False: they wait for an operator's request.
+    #: If true, members with empty stores found a cluster by themselves. Otherwise they wait for an operator's
+    #: request.
     auto_found: bool = True
-    #: The highest level that the log may be raised to; members change from level 2 on.
+    #: The log's feature level may rise up to this value. Changes of members need level 2.
     max_level: int = FIRST
-    #: All members can go back to the release before for this long after the last one was upgraded.
+    #: After the last member was upgraded, all members can go back to the previous release for this long.
     upgrade_wait: float = 24 * 3600.0
 
-    #: Deliver results before the turn's flush (they are durable on a majority already).
+    #: If true, callers get their results before the turn's flush, because the entries are already durable on
+    #: a majority.
     early_results: bool = True
     #: A jump of the wall clock by at least this many microseconds is reported.
     clock_jump_us: int = 500_000

@@ -79,7 +79,8 @@ class Shipper:
         if beat:
             self._absent = [f.node_id for f in self._roster.voters if not f.connected or core.is_silent(f)]
         since = self._commit_since
-        # With batching on, the pacer has already chosen who may wait. The others get the commit index now.
+        # With batching on, the pacer has already removed the followers that may wait, so the others get the
+        # commit index now.
         send_commit = self._pacer.enabled or (
             since is not None and now >= since + core.settings.commit_notice
         )
@@ -116,7 +117,8 @@ class Shipper:
                 continue
             self._snapshots.not_needed(follower)
             if follower.standby and not beat and not follower.can_send(core.settings):
-                continue  # A standby with a full window may be frozen, and must not cost a frame per commit.
+                # A standby with a full window may be frozen, so it is not sent a frame for every commit.
+                continue
             due = beat or follower.sent_round < core.round
             if not due and self._pacer.may_wait(follower, next_index, now, appended=appended):
                 paced.append(follower)
@@ -140,7 +142,7 @@ class Shipper:
 
     def _send_entries(self, hungry: dict[Follower, int], last: int, now: float) -> None:
         """Send followers their entries, each with the commit index that the follower is to hear."""
-        # Followers that keep up are at the same index: one frame serves all.
+        # Followers that keep up are at the same index, so they can share one frame.
         made: dict[tuple[int, int], _Made] = {}
         # Send round by round, so that one frame goes to all followers in a row and is encoded only once.
         while hungry:
@@ -185,7 +187,7 @@ class Shipper:
                 return False
         upto, size, frame = item.upto, item.size, item.frame
         if follower.probing:
-            # Other followers may share the frame.
+            # Copy the frame before changing it, because other followers may share it.
             frame = core.with_leaderships(follower, copy(frame))
         if item.commands:
             went = core.outbox.send_append(follower.node_id, frame, item.commands)

@@ -165,7 +165,8 @@ class Snapshots:
         self._retry_at: dict[str, float] = {}
         #: Followers whose transfer has stalled. They get no new snapshot before they answer again.
         self._silent: set[str] = set()
-        #: The size of the snapshot of each follower that has installed one and still lacks the log after it.
+        #: This maps each follower that has installed a snapshot, but still lacks the later log, to the
+        #: snapshot's size.
         self._catching_up: dict[str, int] = {}
 
     # -- leader's side -----------------------------------------------------------
@@ -205,8 +206,8 @@ class Snapshots:
                 core.store, follower, core.rng.getrandbits(62) | 1, now, settings.snapshot_chunk_bytes
             )
         if now - max(sending.progress_at, sending.checked_at) > settings.snapshot_retry:
-            # The chunks may only be late, and copies would clog a slow link. A link keeps its order, so they
-            # are lost only if the follower answers a later round without having them.
+            # The chunks may only be late, and resending them would clog a slow link. A link keeps its order,
+            # so the chunks are lost only if the follower answers a later heartbeat round without them.
             sending.check_round = sending.check_round or core.start_round()
             sending.checked_at = now
         sent = False

@@ -35,7 +35,7 @@ ROLES = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)
 class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     """Holds the term, the log and the peers of one node. ``RaftCore`` sets the attributes."""
 
-    # PySyncObj's private state, as far as it is used here.
+    # These are the private attributes of PySyncObj that Holdfast uses.
     _SyncObj__raftState: int
     _SyncObj__raftCurrentTerm: int
     _SyncObj__raftCommitIndex: int
@@ -68,8 +68,9 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     outbox: Outbox
     envelope: messages.Envelope
     followers: dict[str, Follower]
-    #: The result of the engine's last check of free space. With ``no_room`` a follower refuses entries, and
-    #: with ``storage_low`` a leader refuses records. ``room`` is the bytes left until ``no_room``.
+    #: The engine sets these fields when it checks the free space. With ``no_room`` a follower refuses
+    #: entries, and with ``storage_low`` a leader refuses records. ``room`` is the number of bytes left until
+    #: ``no_room``.
     no_room: bool
     storage_low: bool
     room: int

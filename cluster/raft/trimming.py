@@ -17,7 +17,8 @@ from holdfast.cluster.raft.state import RaftState
 
 logger = logging.getLogger(__name__)
 
-#: The base of the log moves in steps of about this many entries, so that not every turn has to write it.
+#: The log is trimmed in steps of about this many entries, so that not every turn has to write the new base
+#: index.
 _STEP = 256
 
 
@@ -28,7 +29,8 @@ class Trimming:
         self._core = core
         self._snapshots = snapshots
         self._step = min(core.settings.keep_entries, _STEP)
-        #: The last ``standby_index`` from another leader. Until the first arrives, any entry may be needed.
+        #: This is the last ``standby_index`` that another leader sent. Until one arrives, a standby may need
+        #: any entry.
         self._leader_index = core.journal.base_index
         #: The last ``standby_index`` of any leader, which may have been this broker.
         self._announced = self._leader_index

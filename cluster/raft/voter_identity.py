@@ -20,7 +20,7 @@ class OwnDirectory:
 
     def __init__(self, store: Store, node_id: str, boot_id: int, max_level: int) -> None:
         self._store = store
-        # The id of a run is drawn at random, so no other directory gets this name.
+        # The boot id is random, so no other directory gets this name.
         self._new_name = xxhash.xxh3_128_digest(b"%s %d" % (node_id.encode(), boot_id))
         with store.read() as reader:
             found = incarnation.read(reader)

@@ -150,8 +150,8 @@ class Voting(RaftParts):
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
             return  # Each voter counts only once; see fault 11 in cures.py.
         self._votes.add((current, follower.node_id))
-        # Votes are withheld from PySyncObj only with three voters. One peer's vote then makes a majority,
-        # so a withheld vote need not be passed on later.
+        # Holdfast withholds a vote from PySyncObj only in a cluster of three voters. There any one peer's
+        # vote makes a majority, so a withheld vote never has to be passed on later.
         if self.released_peers.allow_election({voter for _, voter in self._votes}):
             self._stock_receive(follower.node, {"type": "response_vote", "term": current})
 

@@ -22,9 +22,9 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: The work of a record that gets a closer look, of one that is copied, of a batch, and of a KiB.
+#: These are the units of work for examining a record, copying a record, reading a batch and reading a KiB.
 _LOOKED_AT, _COPIED, _BATCH, _KIB = 10, 40, 100, 5
-#: The work of reading a record of a small batch that is joined with others.
+#: Reading one record of a joined small batch costs this many units of work.
 _JOINED = 16
 #: A route joins small batches up to this many records, in all of its partitions together.
 _AHEAD = 512
@@ -74,7 +74,7 @@ class Cursor:
         self.unstored_since = math.inf
         self._max_step_bytes = max_step_bytes
         self._topics = {topic.id: topic for topic in binding.sources}
-        #: By the values of the headers that the condition names: False if the record does not match.
+        #: This caches the condition's result for each combination of the header values that it names.
         self._results: dict[Hashable, bool] = {}
         self._evaluator = Evaluator()
         self.rewind()
@@ -82,7 +82,8 @@ class Cursor:
     def rewind(self) -> None:
         """Drop everything that is not stored. The next turn begins at the stored positions."""
         self._stored: dict[int, list[int]] = {}
-        #: The next batch of each partition that has one, by the index of the entry that appended it.
+        #: This heap holds the next batch of each partition, ordered by the index of the entry that appended
+        #: the batch.
         self._heads: list[tuple[int, Key]] = []
         self._queued: set[Key] = set()
         self._touched = {(topic.id, at) for topic in self.binding.sources for at in range(topic.partitions)}
@@ -114,7 +115,8 @@ class Cursor:
                     break
                 appended_at, key = self._heads[0]
                 row = self._head(reader, sources, key)
-                # After retention the partition's next batch is a later one, which waits for its turn.
+                # If retention has removed the expected batch, the partition's next batch is newer and must
+                # wait for its turn.
                 if row is not None and row.is_hole:
                     if row.is_gap:
                         self.draft.counts.missed += row.next_offset - self._offset(key)
@@ -160,7 +162,8 @@ class Cursor:
 
     def _new_draft(self) -> None:
         target = self.binding.target
-        # A step must not overshoot a small backlog limit by far. A waiting route probes with one record.
+        # A step must not exceed a small backlog limit by much. A waiting route sends one record to test for
+        # room.
         limits = [limit.max_records // 4 for limit in from_stored(target.backlog) if limit.max_records]
         max_records = 1 if self.waiting_reason else min([_MAX_STEP_RECORDS, *limits])
         self.draft = Draft(self.rule, target, self.binding.dead, max_records, self._max_step_bytes)
@@ -182,7 +185,7 @@ class Cursor:
         if isinstance(found, int) and found > offset:
             self.draft.counts.missed += found - offset
             self.draft.move(key, found)
-            # The count must be stored although the target takes no copies.
+            # The count of missed records must be stored even while the target accepts no copies.
             self.draft.is_full |= bool(self.waiting_reason)
             found = sources.head(reader, key, found)
         return None if isinstance(found, int) else found
@@ -237,7 +240,7 @@ class Cursor:
         if condition is None or condition.variables != {"headers"} or condition.header_names is None:
             return None
         if not all(batch.columns.values):
-            return None  # A deletion does not share the result of other records with its headers.
+            return None  # A deletion can get another result than a record with the same headers.
         if len(self._results) > _MAX_CACHED_RESULTS:
             self._results.clear()
         return batch.header_values(condition.header_names)

@@ -21,14 +21,15 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
 MAX_STEP_BYTES = 4 << 20
-#: A round ends when each route has had so many turns, or when all drafts together have so many bytes.
+#: A round ends when each route has had this many turns, or when all drafts together reach the limit in bytes.
 _ROUND_TURNS = 48
 _ROUND_BYTES = 32 << 20
-#: A step that appends nothing waits for this long, and for the second time once more for each route.
+#: A step that appends nothing is delayed by the first value, plus the second value for each route.
 _QUIET_S, _QUIET_PER_ROUTE_S = 0.1, 0.002
-#: After a round with so much work, records gather for a while. Many small steps would slow down publishing.
+#: After a round with this much work, the router pauses so that records accumulate. Many small steps would
+#: slow down publishing.
 _BUSY_WORK, _GATHER_S = TURN_WORK, 0.05
-#: A route that waits retries after this time, unless the refusal names another.
+#: A waiting route retries after this many seconds, unless the refusal names another delay.
 _RETRY_S = 1.0
 _CONFLICT_RETRY_S = 0.01
 #: These refusals mean that the route or a topic has changed since the step was planned.
@@ -76,7 +77,7 @@ class Router:
         routes = list(scan_routes(reader))
         existing = {topic.name: topic for topic in topics.scan(reader)} if routes else {}
         for route in routes:
-            # The state machine deletes no topic that a route appends to.
+            # The target exists, because the state machine refuses to delete a topic that a route appends to.
             target, dead = existing[route.definition.target], existing.get(route.definition.dead_letter_topic)
             generation = progress_of(reader, route.name).generation
             binding = Binding(generation, tuple(route.sources(existing.values())), target, dead)
@@ -167,7 +168,7 @@ class Router:
         if isinstance(error, CONFLICTS):
             cursor.waiting_reason, cursor.not_before = "", now + _CONFLICT_RETRY_S
         else:
-            # What follows the semicolon is advice for producers. A route retries by itself.
+            # Drop the text after the semicolon, which is advice for producers. A route retries by itself.
             cursor.waiting_reason = error.message.partition("; ")[0]
             cursor.not_before = now + (error.retry_after_ms / 1_000 or _RETRY_S)
         cursor.rewind()

@@ -101,7 +101,8 @@ class Rule:
         matches = judge_deletion(filter(None, [self.condition]), deletion, evaluator)
         if self._has_compacted_target:
             return matches is not False
-        # An ordinary target has no key to delete, so a deletion that cannot be copied is no error.
+        # In a target that is not compacted, a deletion has no effect. So failing to copy the deletion is no
+        # error.
         try:
             self._key_of(deletion, evaluator)
         except EvaluationError:
@@ -144,8 +145,8 @@ class Rule:
             original = self._selects(letter.death.topic, letter.record, evaluator)
         finally:
             evaluator.partition = partition
-        # A condition that selects the letter and not its original is meant for dead letters. If it fails on
-        # both, the route reports only the original.
+        # If the condition selects the dead letter but not its original, the route is meant for dead letters.
+        # If the condition fails on both, the route reports only the original.
         return not self._selects(topic, record, evaluator) if original is None else original
 
     def _selects(self, topic: str, record: Plain, evaluator: Evaluator) -> bool | None:
@@ -170,7 +171,7 @@ class Rule:
         key = self._key_of(subject, evaluator)
         if len(key) > self._max_key_bytes:
             raise EvaluationError(f"the key has {len(key)} bytes, and the limit is {self._max_key_bytes}")
-        # With the headers of a redrive, the target's handlers would skip the copy.
+        # Drop the headers of a redrive, or the target's handlers would skip the copy.
         kept = [
             pair
             for pair in record.headers

@@ -18,13 +18,13 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
-#: A topic's id and a partition.
+#: This holds a topic's id and a partition's number.
 Key = tuple[int, int]
 
 _CACHE_BYTES = 16 << 20
-#: The memory that a decoded record takes beside its bytes.
+#: A decoded record takes this much memory in addition to its bytes.
 _RECORD_OVERHEAD = 300
-#: The memory of a joined batch's index row, and of its place in the cache.
+#: Each index row of a joined batch takes this much memory, including its entry in the cache.
 _ROW_OVERHEAD = 600
 
 _BASE_OFFSET, _APPENDED_AT = attrgetter("base_offset"), attrgetter("appended_at")
@@ -78,7 +78,8 @@ class SourceBatch:
         """Return for each record its headers of these names. Records with equal ones get equal items."""
         found = self._header_values.get(names)
         if found is None:
-            # Records with the same headers share one object, so each different set is looked at once.
+            # Records with equal headers share one object, so each distinct set of headers is examined only
+            # once.
             headers = self.columns.headers
             distinct = dict(zip(map(id, headers), headers, strict=True))
             named = {at: repr([pair for pair in pairs if pair[0] in names]) for at, pairs in distinct.items()}
@@ -90,7 +91,7 @@ class Sources:
     """Caches decoded batches up to a size, and index rows for the length of one snapshot."""
 
     def __init__(self) -> None:
-        #: A joined batch stands under the base offset of each of its rows.
+        #: A joined batch is cached under the base offset of each of its rows.
         self._batches: OrderedDict[tuple[Key, int], SourceBatch] = OrderedDict()
         self._states: dict[Key, PartitionState | None] = {}
         self._bytes = 0

@@ -111,7 +111,7 @@ class _Patterns:
     __slots__ = ("_exact", "_wild", "everything")
 
     def __init__(self) -> None:
-        #: The grant on exactly ``*``.
+        #: This is the grant whose pattern is exactly ``*``.
         self.everything: Grant | None = None
         self._exact: dict[str, Grant] = {}
         self._wild: list[tuple[str, list[str], Grant]] = []

@@ -32,8 +32,9 @@ _MAX_PRODUCER_ID = (1 << 63) - 1
 _hash_batch = xxhash.xxh3_128_intdigest
 
 
-#: A checked batch, its start within the entry, its partition's state, its producer's row, and its earlier
-#: position if it is a duplicate. A plain tuple is cheap, and an entry may hold a thousand.
+#: This holds a checked batch, its start in the entry, its partition's state, its producer's row, and its
+#: earlier position if it is a duplicate. It is a plain tuple for speed, because an entry may hold a thousand
+#: batches.
 _Batch = tuple[log_pb2.AppendBatch, int, PartitionState, ProducerRow | None, Duplicate | None]
 #: The checked batches of an append, and whether any of their records has an idempotency key.
 Checked = tuple[list[_Batch], bool]

@@ -27,7 +27,8 @@ MAX_BATCHES = 1_000
 MAX_SETTLED = 256
 #: The maximum length of a location, of a marker's token, and of a broker's problem.
 MAX_TEXT = 1_024
-#: The log remembers this many traces, so that one which reaches the store late does not look like a twin's.
+#: The log remembers this many traces, so that a trace that reaches the store late is not mistaken for a
+#: twin's.
 MAX_TRACES = 64
 
 

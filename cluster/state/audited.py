@@ -14,7 +14,7 @@ from holdfast.storage import topics
 from holdfast.storage.port import Table, Writer
 from holdfast.v1 import log_pb2
 
-#: Carries out an operation whose blob is the given part of the entry.
+#: This function applies an operation whose payload is the given part of the log entry.
 CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]
 
 

@@ -29,7 +29,8 @@ def check_delays(context: EntryContext, changes: Sequence[log_pb2.DelayItem]) ->
             f"{limits.max_delay_changes}: split it",
             metadata={"size": str(len(changes)), "limit": str(limits.max_delay_changes)},
         )
-    # The size of the record that waits under each name after the changes so far; None: no record.
+    # This maps each name to the size of its delayed record after the changes so far, or to None if it has no
+    # record.
     sizes: dict[tuple[int, str], int | None] = {}
     records = size = 0
     for change in changes:

@@ -22,7 +22,8 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2
 
-#: The passes of an erasure. Every later pass searches for copies that were made meanwhile.
+#: These number the passes of an erasure. Each pass after the main one searches for copies that were made
+#: meanwhile.
 DELAYED_PASS, MAIN_PASS, _LAST_PASS = 0, 1, 16
 _MAX_ID_BYTES = 64
 _HASH_BYTES = 32

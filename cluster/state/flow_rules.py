@@ -37,7 +37,7 @@ from holdfast.storage.port import Table
 from holdfast.storage.retries import RetryRow
 from holdfast.storage.topics import TopicRow
 
-#: Offsets from the first one up to, not including, the second.
+#: A range includes its first offset and excludes its second.
 Range = tuple[int, int]
 
 
@@ -289,8 +289,8 @@ class FlowEdit:
 
     def _check_window(self, end: int, coming: int) -> None:
         limit = self._context.limits.max_settled_ahead
-        # Removed records widen the window. The leader skips any number of them at once, and a transaction
-        # may settle later records before the stored floor has caught up.
+        # Removed records do not count against the limit. The leader skips any number of them at once, and a
+        # transaction may settle later records before the stored floor has caught up.
         if end > max(self.floor, self.state.start_offset, coming) + limit + self.state.rewrites.removed:
             raise LimitExceededError(
                 f"group {self.group!r} would settle records {limit} past the first unsettled record of "

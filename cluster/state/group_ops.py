@@ -47,7 +47,7 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     wanted = group_definition.check(group_definition.keeping_filter(op.definition, has))
     check_dead_letter_topic(w, wanted)
     about = stored(row or GroupRow())
-    # A write that changes nothing undoes nothing, and may be a repetition after a lost answer.
+    # A write that changes nothing is never a conflict, because it may be a retry after a lost answer.
     if op.HasField("replaces") and op.replaces != about.revision and wanted != has:
         raise GroupConflictError(
             f"somebody has changed group {name!r} since it was read; read it again, and repeat the change",

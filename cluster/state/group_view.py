@@ -34,7 +34,7 @@ def group_message(
     found = groups_pb2.Group(
         name=name,
         generation=row.generation,
-        # A group that has only committed offsets was also created by a subscription.
+        # A group without a stored definition was also created by a subscription, so it counts as implicit.
         implicit=about.implicit or not about.HasField("definition"),
         created_at_us=about.created_at_us,
         redeliveries=about.redeliveries,

@@ -23,7 +23,7 @@ from holdfast.errors import HoldfastError, InternalError, StorageError, StorageF
 from holdfast.storage.port import Writer
 from holdfast.v1 import log_pb2
 
-#: Where the number of operations stands in an entry (cluster/commands.py).
+#: This is the format of the number of operations in an entry; see cluster/commands.py.
 _OP_COUNT = struct.Struct(">I")
 _OP_COUNT_AT = ENTRY_OVERHEAD - _OP_COUNT.size
 

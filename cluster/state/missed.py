@@ -97,7 +97,8 @@ def note_deletion(context: EntryContext, topic: TopicRow) -> None:
         cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
     if context.level >= DELETED_NAMES.level:
         records = sum(state.next_offset for _, _, state in partitions.scan_states(context.w, topic.id))
-        # An earlier topic of this name may have left a row, which must count towards the rows' limit.
+        # Also note an empty topic if an earlier topic of this name has left a row, which must count towards
+        # the limit on such rows.
         if records or any(topics.deleted(context.w, topic.name)):
             topics.note_deleted(context.w, topic.name, context.index, records)
 
@@ -109,7 +110,8 @@ def count_deletion(context: EntryContext, topic_id: int) -> bool:
     if deletion is None:
         return True
     states = {number: state for _, number, state in partitions.scan_states(w, topic_id)}
-    # The topic's own row is gone, and positions depend only on its id and its name.
+    # The topic's row is already deleted. A stand-in suffices, because positions depend only on the id and the
+    # name.
     topic = TopicRow(topic_id, deletion.topic, len(states), 0, 0, 0, 0)
     kept = {n: state.next_offset - state.start_offset - state.rewrites.removed for n, state in states.items()}
     for gap in archive.scan_gaps(w, topic_id):

@@ -10,7 +10,7 @@ from holdfast.storage import quotas
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2, quotas_pb2
 
-#: Stands for each identity that has no quota of its own.
+#: A quota with this name applies to each identity that has no quota of its own.
 EACH = "*"
 
 

@@ -45,7 +45,7 @@ def settled_part(context: EntryContext, group: str, key: tuple[int, int], start:
         return Coverage(start, floor, {})
     low, high = min(settled), max(settled)
     if start == floor:
-        # The hidden group's floor must not lie in a gap, because a floor is the first unsettled record.
+        # Move the start past the settled records, because a floor must be the first unsettled record.
         start = floor = low * size + bits.trailing_zeros(settled[low])
     end = high * size + settled[high].bit_length()
     gaps = {chunk: value & ~settled.get(chunk, 0) for chunk, value in bits.chunks_of([(floor, end)]).items()}

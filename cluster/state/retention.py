@@ -124,11 +124,12 @@ def _before_by_size(r: Reader, topic: TopicRow, partition: int, state: Partition
         return 0
     before, keeps_newest = 0, applied_level(r) >= NEWEST_BATCH.level
     for row in islice(partitions.index_scan(r, topic.id, partition, state.start_offset), step):
-        # A chunk stays until all of it is in excess, so that archiving never shortens a topic's history.
+        # Retention drops a chunk only once the whole chunk exceeds the limit, so that archiving never
+        # shortens a topic's history.
         if excess <= 0 or (row.chunk is not None and excess < row.length):
             break
         if keeps_newest and row.length >= topic.retention_bytes + excess:
-            break  # Nothing follows this batch, so the partition would be empty.
+            break  # Keep the last batch, or the partition would be empty.
         excess -= row.length
         before = row.next_offset
     return before

@@ -64,8 +64,9 @@ def next_row(
     was = before or RetryRow(0, 0, State.WAITING, now_us, now_us)
     attempts = min(was.attempts + (item.cause in _CHARGED), _MAX_COUNT)
     last = is_last(item.cause, attempts, definition)
-    # Most workers die for other reasons than a record, and a suspect takes a whole member. But a last attempt
-    # runs alone, so that no record becomes a dead letter for the fault of its neighbour.
+    # A record's first loss does not make it a suspect, because most workers die for other reasons and a
+    # suspect occupies a whole member. But a last attempt runs alone, so that no record becomes a dead letter
+    # through another record's fault.
     is_trusted = item.cause == LOST and not was.losses and not is_last(LOST, attempts + 1, definition)
     if last or (is_trusted and level >= SECOND_LOSS.level):
         state, due_us = State.WAITING, now_us

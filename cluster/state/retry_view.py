@@ -11,7 +11,7 @@ from holdfast.storage.retries import RetryRow, State
 #: The maximum number of rows examined for one page. A page of only parked records may therefore be short.
 MAX_ROWS = 10_000
 
-#: Topic id, partition, offset.
+#: This holds a topic id, a partition and an offset.
 RecordPlace = tuple[int, int, int]
 
 _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
@@ -35,7 +35,8 @@ class Page(NamedTuple):
     """Records in order of their places."""
 
     found: list[Waiting]
-    #: The place after which the next page begins, always in an existing topic. None on the last page.
+    #: The next page begins after this place, which is always in an existing topic. It is None on the last
+    #: page.
     after: RecordPlace | None
 
 

@@ -20,9 +20,9 @@ from holdfast.storage import flow_keys, marks, partitions, producers, retries, t
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 
-#: No retry or park is delayed for longer.
+#: A retry or a park is never delayed for longer than this.
 _LONGEST_DELAY_US = 7 * DAY_MS * 1_000
-#: No table has longer keys.
+#: No key of any table is longer than this.
 _LONGEST_KEY = 511
 
 

@@ -67,8 +67,8 @@ def _check(r: Reader, new: _Link, field: str) -> None:
             by_topic[topic].append(link)
         for pattern in link.patterns:
             by_pattern[pattern].append(link)
-    # Circles of groups' dead letters alone have always been allowed, so only circles with a route are
-    # refused.
+    # Refuse only cycles that include a route. Cycles made only of groups' dead-letter topics have always been
+    # allowed.
     waiting = deque([(new.to, new.kind == "route", f"{new.to!r}")])
     seen = set()
     while waiting:

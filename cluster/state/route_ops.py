@@ -62,7 +62,7 @@ def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult
     sources = route.sources(topics.scan(w))
     added = [topic for topic in sources if old is None or not old.reads(topic.name)]
     _check_capacity(context, old is None, len(added))
-    # A change ignores the start, so the sources that it adds begin at their ends.
+    # A change of a route ignores the start position, so new sources begin at their ends.
     start = op if old is None else log_pb2.SetRouteOp()
     chosen = {(each.topic_id, each.partition): each.offset for each in start.starts}
     for topic in added:
@@ -260,7 +260,8 @@ def _check_replaced(old: StoredRoute | None, checked_target: str) -> None:
 
 
 def _check_topics_exist(r: Reader, route: StoredRoute, old: StoredRoute | None) -> None:
-    # A source that was deleted under the route must not block a change of its condition.
+    # Check only new sources, so that a source that was deleted meanwhile does not block a change of the
+    # condition.
     needed = [("topics", name) for name in route.definition.topics if old is None or not old.reads(name)]
     for field, name in (*needed, *zip(("to", "dead_letter"), route.outputs, strict=False)):
         if topics.find(r, name) is None:

@@ -47,7 +47,7 @@ def check_sequence(row: ProducerRow | None, epoch: int, base: int, count: int) -
     if end > expected:
         raise _gap(base, expected)
     for first, stored, base_offset, append_time_us in row.recent:
-        # A retry may cut what was one batch into several.
+        # A retry may split one batch into several, so any part of a stored batch counts as a duplicate.
         if first <= base and end <= first + stored:
             return Duplicate(base_offset + base - first, append_time_us)
     return Duplicate(-1, 0)

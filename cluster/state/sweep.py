@@ -19,7 +19,7 @@ from holdfast.v1 import log_pb2
 _TABLES = (Table.OFFSETS, Table.FLOWS, Table.ACKS, Table.RETRIES)
 _BEGINNING = b"\0"
 
-#: How many pairs of a group and a topic one ``plan_sweep`` checks. Each takes about 5 microseconds.
+#: One ``plan_sweep`` checks this many pairs of a group and a topic. Each pair takes about 5 microseconds.
 _LOOKED_AT = 4_000
 
 

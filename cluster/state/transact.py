@@ -36,7 +36,7 @@ from holdfast.errors import (
 from holdfast.storage import cursors, groups, marks
 from holdfast.v1 import log_pb2
 
-#: How long an answer may be kept, in milliseconds: a second to a day.
+#: A transaction's answer may be kept for between a second and a day. The values are in milliseconds.
 _SHORTEST_KEEP_MS = 1_000
 LONGEST_KEEP_MS = 86_400_000
 

@@ -47,7 +47,7 @@ def rewind(expression: str, zone: ZoneInfo, now: int, count: int, earliest: int)
 
 def _candidates(expression: str, zone: ZoneInfo, after: int) -> Iterator[int]:
     """Yield the moments in order, from shortly before a time. The end of a gap can come more than once."""
-    # As in Debian's cron, a fixed time of day fires once, whether the clock skips it or repeats it.
+    # As in Debian's cron, a fixed time of day fires once, even if daylight saving time skips or repeats it.
     fixed = not any(field.startswith("*") for field in expression.split()[:2])
     start = _local(after, zone)
     # If the clock is about to go back, local times before the start will occur again.

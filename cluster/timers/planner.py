@@ -18,7 +18,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2
 
-#: An operation ends at this many records or bytes, and a plan at four times as many.
+#: An operation holds at most this many records and bytes, and a plan holds four times as much.
 STEP_RECORDS = 256
 STEP_BYTES = 1 << 20
 _STEPS = 4
@@ -59,7 +59,7 @@ class TimerPlanner:
     """Plans from the stored rows alone, so a new leader continues where the old one stopped."""
 
     def __init__(self) -> None:
-        #: Topics that wait, by id, with the time at which they are retried.
+        #: This maps the id of each topic that must wait to the time of its next try.
         self._held: dict[int, int] = {}
         #: Topics take turns, so that the overdue records of one topic do not hold up the others.
         self._last_topic = 0
@@ -75,7 +75,8 @@ class TimerPlanner:
 
     def plan(self, r: Reader, now_us: int) -> list[Step]:
         """Return steps for the timers that are due. Wait for their results before the next plan."""
-        # Holds are short, so a hold that ends far ahead was set before the clock went back. Drop it.
+        # Topics wait only briefly, so drop any wait that ends far ahead: it was set before the clock went
+        # back.
         self._held = {key: at for key, at in self._held.items() if now_us < at <= now_us + 60 * SECOND_US}
         ready = [topic_id for topic_id, due_us in self._due_times(r).items() if due_us <= now_us]
         steps: list[Step] = []

@@ -19,7 +19,7 @@ from holdfast.v1 import timers_pb2
 SECOND_US = 1_000_000
 #: The longest delay and the longest interval: ten years, with their leap days.
 MAX_DELAY_US = 3_653 * 86_400 * SECOND_US
-#: Missed ticks that ``missed="all"`` makes up for.
+#: With ``missed="all"``, at most this many missed ticks are fired late.
 MAX_MISSED = 1_000
 #: With ``missed="skip"``, a tick that is this late does not fire.
 SKIP_AFTER_US = 60 * SECOND_US

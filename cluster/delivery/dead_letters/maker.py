@@ -53,7 +53,8 @@ class DeadLetterMaker:
         record = dead_letters.column(columns.batch, charge.offset - columns.base)
         row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), charge.offset)
         errors = () if row is None else row.errors
-        # A replay's dead letter names the live group, whose handlers would otherwise skip it after a redrive.
+        # A dead letter from a replay names the live group. Otherwise the live group would skip the redriven
+        # record.
         replay, live = replay_of(group), live_group(group)
         about = groups.read(reader, live)
         death = Death(

@@ -14,7 +14,8 @@ from holdfast.common.offset_runs import Range, ranges_from, runs_of_ranges
 from holdfast.records import encode_batch
 from holdfast.storage.batch_rows import IndexRow
 
-#: If less than half of a batch larger than this many bytes is wanted, that part is cut out.
+#: If a member needs less than half of a batch that is larger than this, the broker sends only the needed
+#: part.
 LARGE_BATCH = 16 << 10
 #: For runs shorter than this, such as a single retry, encoding the whole batch is not worth its cost.
 _LONG_RUN = 8
@@ -26,8 +27,8 @@ class Picked(NamedTuple):
     flow: Flow
     offsets: list[int]  # The offsets ascend.
     append_time_us: int
-    append_deltas_us: list[int]  # Each record has an entry, unless all are 0.
-    attempts: list[int]  # Each record's charged attempts are listed, unless all are 0.
+    append_deltas_us: list[int]  # This has one item for each record, or is empty if all deltas are 0.
+    attempts: list[int]  # This has the failed attempts of each record, or is empty if no record has failed.
     batch: bytes  # This is a serialised RecordBatch.
 
     def runs(self) -> tuple[int, list[int]]:
@@ -49,11 +50,11 @@ class Fetched:
     sparse: list[Picked] = field(default_factory=list)
     records: int = 0
     bytes: int = 0
-    #: ``at_most_once``: the ranges that this delivery settles. It is sent only once they are durable.
+    #: In an at-most-once group, the delivery settles these ranges, and is sent only once that is durable.
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
     #: The scan stopped because the time budget for evaluating filters was used up.
     needs_budget: bool = False
-    #: More records wait behind a key of this delivery.
+    #: More records are queued for a key that is in this delivery.
     has_backlog: bool = False
     is_suspect: bool = False
 

@@ -27,7 +27,7 @@ class Verdict(IntEnum):
     REDRIVEN = 4
 
 
-# Looking up a member of an enum is slow, and these two are needed for each record.
+# These aliases avoid a slow lookup of an enum member for each record.
 _DELIVER, _FILTERED = Verdict.DELIVER, Verdict.FILTERED
 
 
@@ -68,11 +68,11 @@ class RecordFilter:
         keys = batch.keys if "key" in named else None
         headers = batch.headers if "headers" in named else None
         times = batch.timestamps_us if "timestamp" in named else None
-        # Many records share their headers, or their key: each different value is judged once.
+        # Many records have the same headers or key, so the filter runs once for each distinct value.
         inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or ()
         deletions = _deletions(columns, first, end) if topic.compact_after_ms else ()
         if deletions:
-            inputs = ()  # A deletion does not share the verdict of other records.
+            inputs = ()  # A deletion can get another verdict than a record with the same key or headers.
         known: dict[Hashable, Verdict | Failure] = {}
         self.failures = {}
         verdicts = bytearray()

@@ -22,7 +22,8 @@ from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 
-#: Decoding a batch costs as much as checking this many claims, plus one claim per this many bytes.
+#: Decoding a batch costs as much as checking this many claims, plus one more claim for each
+#: ``_BYTES_PER_CLAIM`` bytes.
 _BATCH_CLAIMS = 5
 _BYTES_PER_CLAIM = 8 << 10
 
@@ -86,9 +87,11 @@ def next_delivery(
         # Only the stored rows show how long the member was down, because the leader forgets an empty group.
         rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
         seconds = turns.rest_after_crashes(rows, stamp_us, now)
-        # First attempts get the first half of a rest, because one slow retry could use up all of it.
+        # A rest is a time in which no suspect is sent. First attempts get its first half, because one slow
+        # retry could otherwise use up the whole rest.
         holder.share.debt += seconds * holder.share.calls / 4
-        # A partition owner stays new, because it may later inherit a suspect along with healthy partitions.
+        # A partition's owner keeps `is_new`, because it may later inherit a suspect together with healthy
+        # partitions.
         turns.is_new = is_owner and not seconds
     rests = turns.rests(now)
     suspected = hand_out.with_suspects(failing)
@@ -102,7 +105,8 @@ def next_delivery(
         holder.share.has_left_some = True
         fetched = hand_out.suspects(search.together(suspected, holder, stamp_us))
     if fetched is None:
-        # A handler's next suspect would wait behind prefetched records, which a crash would also lose.
+        # Send no prefetch to a handler that holds suspects. Its next suspect would wait behind the prefetched
+        # records, and a crash would lose those records too.
         is_limited = holds_suspects and holder.share.is_handler
         withheld = max(holder.credits - max(holder.concurrency - holder.in_flight, 0), 0) if is_limited else 0
         holder.credits -= withheld

@@ -41,11 +41,11 @@ from holdfast.storage.port import Reader
 MOST_LOOKED_AT = 16_384
 #: Finding a record's tenant costs as much as passing over this many records.
 _TENANT_LOOKS = 4
-#: Released runs shorter than this are sent together, in a cut batch.
+#: Released runs of fewer records than this are combined into one sparse batch.
 _SHORT_RUN = 64
 #: Small batches are joined up to this many records even for a member that has fewer credits.
 _MIN_AHEAD = 32
-#: A handler holds at most this many records that were lost before, or as many as it works on at once.
+#: A handler holds at most this many records that another member has lost, or as many as it handles at once.
 _FEW_LOST = 16
 
 
@@ -133,24 +133,30 @@ class Selection:
         self._lingered = lingered
         self._looked_at = 0
         self._came_to_due = False  # The cursor has reached a failed record that is due.
-        self._judging = False  # The current flow's records are judged before the cursor passes them.
+        # If true, the current flow's records are checked for skipping before the cursor passes them.
+        self._judging = False
         self._end = 0  # The current flow's log ends at this offset.
         self._lease = holder.lease + 1
-        #: One key gets less than one handler call's share of the prefetch, so other calls get other keys.
+        #: A run of one key is shorter than one call's share of the prefetch, so that the other calls get
+        #: other keys.
         self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()
-        #: The picks' stored batches, for a client that cannot read sparse batches.
+        #: A client that cannot read sparse batches gets the stored batches of the picked records, which are
+        #: kept here.
         self._stored: dict[Columns, bytes] = {}
-        #: Retries are packed together with their flow's first attempts. Until then their bytes are reserved.
+        #: These retries will be packed together with their flow's first attempts. Their bytes are reserved
+        #: until then.
         self._retries: dict[Flow, list[Pick]] = {}
         self._reserved = 0
-        self._has_more = False  # Some records must wait, because retries fill their flow's part.
+        # If true, some records must wait, because retries fill their flow's part of the delivery.
+        self._has_more = False
 
     # -- all flows ----------------------------------------------------------
 
     def with_known_keys(self, flows: Sequence[Flow]) -> Sequence[Flow]:
         """Read the archived keys of the records that members hold, and return the flows that may deliver."""
-        # Those records may belong to any tenant, and a tenant's limit covers all partitions of the group.
+        # A record with an unread key may belong to any tenant, and a tenant's limit covers all partitions of
+        # the group.
         is_limited = self._group.definition.tenant_concurrency > 0
         waiting = set()
         for flow in self._group.busy_flows if is_limited else flows:
@@ -169,8 +175,8 @@ class Selection:
         """Return the flows that have a suspect for the member now."""
         found = []
         for flow in flows:
-            # Under a new leader a suspect is eligible only behind the cursor. It must not come too late
-            # for the member's credits.
+            # A new leader can send a suspect only once the cursor has passed it. Advance the cursor now,
+            # before other records use up the member's credits.
             if not isinstance(flow, OrderedFlow) and flow.cursor < flow.retrying.top and self._look_at(flow):
                 with suppress(NotLoadedError, DamagedRowError):  # ``from_all`` reports these errors.
                     self._pass_begun(flow)
@@ -211,7 +217,8 @@ class Selection:
         if not self._retries:
             return None
         self._fetched.is_suspect = holder.alone and holder.is_isolated
-        self._fetched.has_backlog = True  # A batch cannot fill up, so it should begin at once.
+        # No more records will follow, so the handler should start its batch at once.
+        self._fetched.has_backlog = True
         return self._done()
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
@@ -227,14 +234,15 @@ class Selection:
             and holder.linger_until is None
             and self._looked_at < MOST_LOOKED_AT
         ):
-            # A delivery has one part for each flow, so these flows have to wait for the next one.
+            # A delivery has only one part for each flow, so flows that are already packed wait for the next
+            # delivery.
             packed = {part[0] for part in self._fetched.whole} | {part.flow for part in self._fetched.sparse}
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
             if share.has_paused and holder.credits == 1:
                 self._lease_trial(others)
             self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
             if holder.in_flight > before:
-                share.debt = 0.0  # No first attempt waits, so retries have delayed none.
+                share.debt = 0.0  # No first attempt is waiting, so the retries have not delayed any.
             share.has_left_some |= any(
                 flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
             )
@@ -242,7 +250,7 @@ class Selection:
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""
-        # The ordinary search for retries follows, and reports these errors.
+        # Ignore these errors here, because the ordinary search for retries follows and reports them.
         with suppress(NotLoadedError, DamagedRowError):
             due = [
                 (row.attempts, -offset, flow)
@@ -279,7 +287,8 @@ class Selection:
         if pick is None:
             return False
         offset, columns = pick
-        # A member begins records in the order of their delivery, but its ordered partitions take turns.
+        # A member starts records in the order of delivery, so a retry waits for the records ahead of it.
+        # Ordered partitions take turns instead.
         ahead = 0 if isinstance(flow, OrderedFlow) else holder.in_flight - holder.concurrency
         share.add(flow.key, offset, ahead, partial(flow.is_with, holder, offset))
         self._reserve(flow, offset, columns)
@@ -372,7 +381,8 @@ class Selection:
             flow.raise_floor(min(state.start_offset, flow.stop))
             self._group.queue_event(Trimmed(flow, before, flow.window.floor))
         if state.rewrites.changed_at:
-            # The member fetches again, because it may have been reserved for a suspect that is gone now.
+            # Make the member fetch again, because it may have been kept free for a suspect that has now been
+            # removed.
             self._came_to_due |= self._skips.pass_removed(self._reader, flow, state, self._now)
         self._judging = self._skips.judges(flow, state)
         self._end = min(state.next_offset, flow.stop)
@@ -394,7 +404,8 @@ class Selection:
                 self._came_to_due |= len(flow.due_suspects(self._holder, self._stamp_us)) > suspects
         elif isinstance(flow, OrderedFlow) and flow not in self._retries:
             front, share = flow.front(self._holder, self._stamp_us), self._holder.share
-            # Send nothing behind a retry in flight: it would use up credits that other partitions need.
+            # Send no records behind a retry that is in flight, because they would use credits that other
+            # partitions need.
             if isinstance(front, Run) and not (
                 share.is_handler and (flow.key, flow.window.floor) in share.held
             ):
@@ -553,7 +564,8 @@ class Selection:
             DamagedRowError: the batch is damaged.
         """
         if not self._holder.whole_only:
-            # Records behind the cursor are wanted one by one, so their neighbours are not read.
+            # Records behind the cursor are sent again one by one, so reading their neighbours would be
+            # wasted.
             ahead = max(self._holder.credits, _MIN_AHEAD) if offset >= flow.cursor else 0
             return self._cache.at(self._reader, *flow.key, offset, ahead)
         columns = self._cache.at(self._reader, *flow.key, offset)
@@ -628,7 +640,8 @@ class Selection:
                 raise
         if picks:
             self._pack(flow, picks)
-        # A failed record behind skipped ones is due, and nothing else may wake the member for it.
+        # A failed record that follows the skipped records is due, and no other event may wake the member for
+        # it.
         self._came_to_due |= isinstance(front, Single)
 
     def _send_stored(self, flow: OrderedFlow | UnorderedFlow, run: Run, most: int) -> None:
@@ -659,7 +672,7 @@ class Selection:
                     slices = slices[:place]
                     break
         if any(it.joined for it in slices):
-            # These slices travel as sparse batches, which cannot name a part of a batch.
+            # Joined slices are sent as sparse batches, and a sparse batch cannot be sent in part.
             slices = list(takewhile(lambda it: it.is_whole, slices)) or slices[:1]
         if slices:
             self._take(flow, slices[0].first, slices[-1].last + 1)
@@ -696,5 +709,6 @@ class Selection:
 
 
 def _lacks_copies(stored: Slice) -> bool:
-    # Searching the bytes finds all redriven copies, unless a removal of records has compressed the batch.
+    # A search of the bytes finds every redriven copy, unless the batch was compressed when records were
+    # removed.
     return bool(stored.joined) or (not stored.row.removed and redrives.MARK not in stored.data)

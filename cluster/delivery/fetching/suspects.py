@@ -18,9 +18,10 @@ from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.retrying import Retry
 
-#: The width of a suspect that is probably healthy.
+#: A suspect that is probably healthy gets this width, so any number of other records may run beside it.
 _UNLIMITED = 1 << 62
-#: A member's suspects are reviewed when one in this many may have ended, so that an ack costs constant time.
+#: A member's suspects are reviewed only once a 64th of them may have ended, so that an ack costs constant
+#: time.
 _REVIEW_EVERY = 64
 
 
@@ -60,7 +61,7 @@ class SuspectSearch:
     def __init__(self) -> None:
         self.aside: Holder | None = None
         self._held: dict[Holder, _Held] = {}
-        #: For each width, when the last suspect was sent that a member has then settled.
+        #: This maps each width to the time of sending of the latest suspect that a member then settled.
         self._passed: dict[int, int] = {}
 
     def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:
@@ -77,7 +78,7 @@ class SuspectSearch:
         if (held := self._held.get(holder)) is None:
             return False
         kept, count = _Held(holder.share.sent - holder.in_flight), len(held.suspects)
-        # Leases that were lent to a transaction end later, without a change of the member's counts.
+        # A lease that was lent to a transaction ends later, and its end does not change the member's counts.
         may_have_ended = max(kept.ended - held.ended, count - holder.in_flight, 0)
         if may_have_ended < count // _REVIEW_EVERY and not holder.gone:
             return True
@@ -132,7 +133,8 @@ class SuspectSearch:
         elif aside is None or aside.gone:
             self.aside = holder
         elif aside.alone and aside.in_flight:
-            # Records that were lost alone may be killers, so only one member at a time risks them.
+            # A record that was lost while it ran alone may crash its worker, so only one member at a time
+            # gets such records.
             self.aside = holder if suspects[0].width else aside
         elif not holder.in_flight if aside.in_flight else aside.credits <= 0:
             self.aside = holder
@@ -142,5 +144,7 @@ class SuspectSearch:
         """Return a suspect's width, in view of the suspects that were settled since its loss."""
         passed = min((width for width, at in self._passed.items() if at >= row.due_us), default=_UNLIMITED)
         if not (row.width or passed):
-            return 1  # A pause of the process that showed no killer is not repeated for the other records.
+            # Pausing the whole process has revealed no record that crashes it, so the other suspects run
+            # without that pause.
+            return 1
         return _UNLIMITED if passed < row.width else row.width

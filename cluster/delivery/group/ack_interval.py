@@ -19,11 +19,11 @@ def ack_interval_ms(state: GroupState, holder: Holder) -> int:
     # In other groups, an ack can free a key, a tenant or the window for another member.
     if definition.ordering != Ordering.PARTITION or definition.semantics != Semantics.AT_LEAST_ONCE:
         return 0
-    # A handled record must not use up its last attempt or its lease because its ack was delayed.
+    # A delayed ack must not make a handled record lose its last attempt or its lease.
     if definition.max_attempts or definition.max_lease_ms:
         return 0
     if definition.rate_limit:
-        return 0  # A handler's next record may wait for its ack.
+        return 0  # Under a rate limit, a handler's next record may have to wait for the previous ack.
     if state.holds_up_producers or state.rebalance.draining or state.partitions.busy or holder.alone:
         return 0
     if not holder.takes or _HEADROOM * holder.in_flight > min(holder.credits, definition.max_unacked):

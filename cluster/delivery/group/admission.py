@@ -60,13 +60,15 @@ class MemberAdmission:
             session.end(LimitExceededError(f"group {state.name!r} has {most} members, which is the maximum"))
             return
         if not present.sessions:
-            # Only a fetch notices a trim, and a group without streams makes none.
+            # Check for trimmed records here. Usually a fetch notices them, but a group without streams does
+            # not fetch.
             with state.context.read() as reader:
                 for partition in state.partitions:
                     self._progress.pass_trimmed(reader, partition, now)
         earlier, seated = present.arrive(session)
         if earlier is not None and earlier.stored is not None and session.hello.by_calls:
-            # A receiver takes over the lease that this leader has restored for its caller.
+            # A receiver takes over the stored lease that this leader has restored for the caller of
+            # `Receive`.
             session.holder, session.stored, session.renewed = earlier.holder, earlier.stored, earlier.renewed
             session.holder.gone, earlier = False, None
         self._sending.add(session)
@@ -107,9 +109,11 @@ class MemberAdmission:
         """Welcome a member: it keeps the records that it still works on, and its others are redelivered."""
         state = self.state
         if state.gathering and session.hello.holding and not state.members.seats[session.member].inherited:
-            # An earlier leader removed this member, and may have given its records to one that is still away.
+            # An earlier leader removed this member, and may have given its records to another member that has
+            # not returned yet.
             return
-        # A partition stays with its owner's seat. Without owners, only a new leader's wait keeps records.
+        # If partitions have owners, a member's records were kept for it as long as its seat was. Otherwise
+        # they are kept only while a new leader waits for returning members.
         is_waited_for = state.members.seats[session.member].inherited if state.owned else state.gathering
         lease_recovery.continue_calls(state.partitions, session, now)
         try:
@@ -126,7 +130,8 @@ class MemberAdmission:
             session.end(UnavailableError(f"a batch is being repaired; {_JOIN_AGAIN}"))
             return
         if kept and state.definition.max_lease_ms:
-            # Claimed records have lease 0, and the member may never get a later lease that would end them.
+            # Claimed records have lease 0. Note that lease's start, because the member may never get a later
+            # lease whose timeout would end them.
             session.holder.ages.note(0, now, state.definition.max_lease_ms / 1_000)
         earlier, session.earlier = session.earlier, None
         if earlier is not None:
@@ -143,7 +148,7 @@ class MemberAdmission:
         session.welcomed = session.assignment_due = True
         self._sending.spreading.note_free_slots(session)
         session.send(welcome=messages.welcome(session, state.definition, kept))
-        # This warning arose when the start offsets were chosen, before any member could be sent it.
+        # This warning was raised when the start offsets were chosen, and no member was connected then.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
             session.send(notice=state.notice)
         if missed is not None:
@@ -231,7 +236,7 @@ class MemberAdmission:
             dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
         self._progress.count_returned(cause, held - session.holder.in_flight, now, dying)
         if session.stored is not None:
-            session.notify()  # Its receiver rewrites the stored lease.
+            session.notify()  # Wake the member's receiver, which then rewrites the stored lease.
         self.state.rebalance_due |= bool(self.state.rebalance.draining)
         self._notifications.wake()
 
@@ -254,7 +259,8 @@ class MemberAdmission:
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
-            # Another member may handle the start of a run again, so the rest must not be acked late.
+            # Another member may now handle the first records of a key's run again, so this member must not
+            # ack the later records afterwards.
             flows = (partition.flow for partition in state.partitions)
             if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
                 session.assignment_due = session.has_lost_run = True

@@ -25,10 +25,10 @@ from holdfast.cluster.state.seek import notes_first_position
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, StorageFullError, from_reason
 from holdfast.v1 import errors_pb2, log_pb2
 
-#: Errors after which the operation was certainly not applied.
+#: After these errors, the operation was certainly not applied.
 _CERTAIN = (NoLeaderError, OverloadedError, StorageFullError)
 
-#: Reasons of refusal which mean that the operation was computed from outdated rows.
+#: These reasons for a refusal mean that the operation was computed from outdated rows.
 _STALE = ("STALE_GROUP", "FENCED", "UNKNOWN_GROUP", "UNKNOWN_TOPIC")
 
 #: After this many refused SettleOps in a row, despite reloads, the leader rebuilds its copy of the group.
@@ -146,13 +146,15 @@ class ProposalOutcomes:
         if (it := self.settling.in_flight) is not None and not (it.portions or it.charges):
             it.redeliveries.clear()  # The group was deleted, and its counts with it.
         self.settling.failed(now)
-        # With "floor", the leader settled too far ahead, so its copy is wrong. Otherwise a table is full.
+        # An error that names "floor" means that the leader's copy of the group is wrong and settled too far
+        # ahead. Any other LIMIT_EXCEEDED means that a table is full.
         if error.reason == "LIMIT_EXCEEDED" and "floor" not in error.metadata:
             for charge in self.settling.take_charges():
                 self._progress.uncharge(charge, error)
             self._dead_lettering.look_for_room()
             return
-        if "erased_at" not in error.metadata:  # A concurrent erase does not prove the leader wrong.
+        # A refusal because of a concurrent erase does not mean that the leader's copy is wrong.
+        if "erased_at" not in error.metadata:
             self.refusals += 1
         if self.refusals >= MOST_REFUSALS:
             self.diverged = error
@@ -231,7 +233,8 @@ class ProposalOutcomes:
         state = self.state
         op = state.rebalance.ended()
         state.rebalance.changed(op)
-        # A reload may have shown this change before its answer came, and records may have been sent since.
+        # A reload may have applied this change before its answer arrived, and records may have been sent
+        # since then.
         state.generation = max(state.generation, generation)
         state.topics_seen |= set(op.topics_seen)
         for lost in state.members.changed(op.join, op.leave, now):

@@ -25,13 +25,14 @@ RETRYING, STUCK = groups_pb2.RECORD_STATUS_RETRYING, groups_pb2.RECORD_STATUS_ST
 
 #: Every call may take this many seconds, even if its worker has declared no time or a shorter one.
 _CALL_SECONDS = 300
-#: A worker gets this long to report a timeout or to begin a due record, and a failed record to succeed.
+#: A worker gets this long to report a timeout or to start a due record. A failed record gets as long to
+#: succeed.
 _GRACE_SECONDS = 30
 #: A record with this many failed attempts is stuck.
 _FAILURES = 3
 #: A record is stuck once its handler has postponed it both this often and for this many seconds.
 _POSTPONEMENTS, _POSTPONED_SECONDS = 10, 3_600
-#: The partitions of a group share this number of examined leases, but each gets a few.
+#: An assessment examines at most this many leases in the whole group, but at least a few in each partition.
 _MAX_LEASES, _FEW_LEASES = 20_000, 16
 
 
@@ -96,8 +97,8 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
         behind_calls.update(it.first for it in leases if it.queue_id in busy)
         for queue_id in busy:
             behind_calls.update(queues.queues.get(queue_id) or ())
-    # No further worker could begin a record that is in order behind a running call, so the call's time does
-    # not count. A backlog that is older than the call still does.
+    # More workers could not start a record that must wait for a running call, so the call's duration does not
+    # count as lag. A backlog that is older than the call still counts.
     overdue, longest = age_except(on_time), max(running.values(), default=0.0)
     if lag.is_ordered and lag.first in running and group and (owner := records[lag.first].holder):
         overdue = max(0.0, overdue - min(running[lag.first], _allowed_seconds(group, owner)))
@@ -118,7 +119,8 @@ def _of_failed(row: RetryRow, now_us: int) -> RecordStatus:
         return STUCK
     if row.is_postponed:
         return WAITING if now_us < row.due_us + _GRACE_SECONDS * 1e6 else RETRYING
-    # A record that has only been lost is a suspect, which the group's diagnosis reports.
+    # A record that was lost with a member but has never failed is a suspect. The group's diagnosis reports
+    # suspects.
     is_suspect = row.losses and not row.attempts
     is_recent = now_us - row.first_failed_us < _GRACE_SECONDS * 1e6
     return RETRYING if is_suspect or is_recent else STUCK
@@ -152,7 +154,7 @@ def _awaits_turn(group: LiveGroup, holder: Holder, held: float, now: float) -> b
     state, allowed = group.state, _allowed_seconds(group, holder)
     turns = math.ceil(len(state.partitions.by_key) / (len(state.members.sessions) or 1) / holder.share.calls)
     is_moving = holder.handouts.has_long_calls and now - holder.handouts.last_outcome <= allowed
-    # An outcome of a member with one call at a time proves that none of its calls hangs.
+    # If a member runs one call at a time, each outcome that it sends proves that no call hangs.
     is_serial = holder.share.is_handler and holder.share.calls == 1
     return state.owned and is_moving and (is_serial or held <= turns * allowed)
 
@@ -178,7 +180,8 @@ def _is_held_back(group: LiveGroup, topic: str, now: float) -> bool:
         it.accepts_records and it.holder.takes for it in _readers(group, topic)
     ):
         return True
-    # A handler pauses only when it is in trouble, and a member that holds records may just be full.
+    # Only a pause that the application chose counts. A handler pauses only after failures, and a member that
+    # holds records may pause just because it is full.
     return any(_readers(group, topic)) and all(
         it.paused and not (it.breaker_is_open or it.holder.share.is_handler or it.holder.in_flight)
         for it in _readers(group, topic)

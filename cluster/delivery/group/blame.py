@@ -33,7 +33,8 @@ Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 
 #: The error of a record that becomes a suspect ends with these words.
 NOT_CHARGED = "; it is being checked, and no attempt was charged"
-#: Each loss divides the width by this, so suspects take at most this many times as long as other records.
+#: Each loss divides a suspect's width by this factor. So suspects take at most this many times as long as
+#: other records.
 FACTOR = 4
 
 
@@ -63,7 +64,8 @@ def for_loss(state: GroupState, session: Session, event: str, *, silent_at: floa
     is_proven = needs_proof and ran_alone(state, session)
     error = f"{event} while {'this record ran alone' if is_proven else 'it held this record'}"
     if is_proven or not needs_proof:
-        # Only silence shows that a caller of Receive died. With the cause LOST, a suspect stays one.
+        # The broker learns of the death of a `Receive` caller only by its silence. The cause LOST keeps a
+        # suspect under suspicion.
         is_lost = silent_at is None or session.hello.by_calls or (needs_proof and holder.alone)
         return Blame(_begun(state, session), LOST if is_lost else EXPIRED, error)
     lost: list[tuple[GroupPartition, list[int]]] = []
@@ -83,7 +85,8 @@ def for_loss(state: GroupState, session: Session, event: str, *, silent_at: floa
 def for_overrun(state: GroupState, session: Session, error: str) -> Blame:
     """Return the blame for records that a member has held for ``max_lease``."""
     holder = session.holder
-    # A leader does not know whether a suspect that was claimed from its predecessor waits for its process.
+    # If the member claimed the suspect from an earlier leader, this leader cannot know whether the suspect is
+    # still waiting to run alone in its process.
     may_wait = holder.alone and (holder.is_isolated or not holder.lease)
     waits_to_run_alone = may_wait and not ran_alone(state, session)
     return NOBODY if waits_to_run_alone else Blame(_begun(state, session), EXPIRED, error)

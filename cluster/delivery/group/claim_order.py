@@ -22,7 +22,8 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: The keys of at most this many claims of a partition are read. Further claims count as followers.
+#: The leader reads the keys of at most this many claims in a partition, and assumes that each further claim
+#: follows an earlier record of its key.
 _MOST_CLAIMS = 20_000
 
 
@@ -53,10 +54,11 @@ def keep_in_order(
     holder, earlier = session.holder, session.earlier
     has_stayed_owner = isinstance(flow, OrderedFlow) and not resent_below
     if has_stayed_owner and not kept:
-        return kept  # The member itself is sent all these records again, in order.
-    # Another member can have settled a claim only if it was given the partition, or the start of a run.
+        return kept  # The same member gets all these records again, in order.
+    # Another member can have settled a claimed record only if that member got the partition, or the start of
+    # a key's run.
     has_settled_itself = has_stayed_owner or (earlier is not None and not earlier.has_lost_run)
-    # This maps each queue with a claim to whether its next claim may be kept.
+    # This maps each key queue that has a claim to whether the member may keep the queue's next claim.
     is_whole: dict[int, bool] = {}
     still_kept: list[int] = []
     offsets = (offset for first, end in claimed for offset in range(first, end))
@@ -80,5 +82,5 @@ def _queue_of(cache: BatchCache, reader: Reader, flow: Flow, offset: int) -> int
     try:
         columns = cache.at(reader, *flow.key, offset)
     except (NotLoadedError, DamagedRowError):
-        return WHOLE  # The records whose keys cannot be read now may all have one key.
+        return WHOLE  # Assume that all records whose keys cannot be read now have the same key.
     return columns.queue_ids[offset - columns.base]

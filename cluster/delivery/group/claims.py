@@ -13,7 +13,7 @@ from holdfast.common.offset_runs import ranges_from, runs_of_ranges
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Whether a record is settled in the log.
+#: This function tells whether the log has stored a record as settled.
 SettledInLog = Callable[[PartitionKey, int], bool]
 
 

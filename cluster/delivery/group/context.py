@@ -24,7 +24,8 @@ from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: Fetches an archived chunk, and calls back when the read can be retried. Returns a recent failure, if any.
+#: This function fetches an archived chunk, and calls back when the read can be retried. It returns the error
+#: of a recent fetch, if there is one.
 RequestChunk = Callable[[ChunkRow, Callable[[], None]], HoldfastError | None]
 
 

@@ -17,7 +17,7 @@ from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: Causes that charge an attempt.
+#: A record loses an attempt for each of these causes.
 _CHARGING = (
     log_pb2.RETRY_CAUSE_NACK,
     log_pb2.RETRY_CAUSE_EXPIRED,

@@ -27,14 +27,17 @@ from holdfast.storage.flow_keys import flow_key
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2
 
-#: Partitions looked into, and rows read to find them.
+#: A diagnosis examines at most this many partitions. The next constant limits the rows that it reads to find
+#: them.
 MOST_PARTITIONS = 8
 MOST_ROWS = 20_000
-#: Batches that are read to find the most common key, and records to find the most common error.
+#: A diagnosis samples this many batches to find the most common key, and as many records for the most common
+#: error.
 _SAMPLES = 8
-#: Bytes that are shown of a name.
+#: A diagnosis shows at most this many bytes of a name.
 _SHOWN = 64
-#: Failures of fewer records are blamed on those records, unless they have paused every member.
+#: If fewer records than this fail, the diagnosis blames those records, unless their failures have paused
+#: every member.
 _FAILING_RECORDS = 3
 _RECENT_SECONDS = 30.0
 
@@ -102,9 +105,11 @@ def _find_bottleneck(
     found.members, found.handlers, found.busy = len(members), work.handlers, work.busy
     found.records_per_second = group.state.throughput.per_second(now)
     if found.records_per_second:
-        # Little's law: how many are at work is how many come, times how long each takes.
+        # By Little's law, the number of busy handlers equals the rate of records times the seconds per
+        # record.
         found.seconds_per_record = work.busy / found.records_per_second
-    # Records that members have fetched ahead wait, too, unless a free handler is about to take them.
+    # Prefetched records count as waiting if the handlers are busy or partitions have owners. Otherwise a free
+    # handler is about to start them.
     prefetched = 0
     if group.state.owned or _are_busy(found):
         prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members)
@@ -135,7 +140,8 @@ def _find_bottleneck(
 def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, now: float) -> bool:
     """Write failing calls or paused members into the diagnosis, and tell whether they are the bottleneck."""
     resting, recent = found.paused_members == found.members, now - _RECENT_SECONDS
-    # A breaker opens after a few failures, which the successes before them would outweigh.
+    # If all members are paused, look only at the latest calls. A breaker opens after a few failures, and the
+    # earlier successes would outweigh them.
     calls = group.state.calls.since(now if resting else recent)
     places = [place for _, place in calls if place]
     # The errors come from the store, so that an erased record's error is never shown.
@@ -202,7 +208,8 @@ def _judge_shared(
     serial = by_key and fair in ("", BY_KEY)
     if serial and most is not None and (key is None or most.records > key.records):
         key = most._replace(bottleneck=groups_pb2.BOTTLENECK_KEY)
-    # One key takes as long as its records, one after the other; all others, shared out among the handlers.
+    # A key is the bottleneck if handling its records one by one takes longer than sharing all waiting records
+    # among the handlers.
     if key is not None and key.records * found.handlers >= found.waiting > found.handlers:
         _describe_cause(found, reader, group, key, behind)
         return
@@ -270,7 +277,8 @@ def _first_that_waits(partition: GroupPartition) -> _Cause | None:
     flow, record = partition.flow, groups_pb2.BOTTLENECK_RECORD
     pause = flow.current_pause()
     if pause is not None:
-        # A key that has most of what may be read ahead is the cause rather than its first record.
+        # The pause counts as half of `max_unacked` records. So a key that fills most of the window is
+        # reported as the cause, instead of that key's first record.
         return _Cause(max(1, flow.max_unacked // 2), record, partition, pause.offset)
     waiting = [offset for offset in flow.retrying if flow.leases.at(offset) is None]
     return _Cause(len(waiting), record, partition, waiting[0]) if waiting else None
@@ -288,7 +296,7 @@ def _common_key(reader: Reader, partition: GroupPartition) -> _Cause | None:
     read = first
     for offset in range(first, end, step):
         if offset < read:
-            continue  # it is in the batch before
+            continue  # The previous sample has already read the batch with this offset.
         column = read_tenants(reader, *partition.key, offset, BY_KEY)
         seen.update(column.tenants)
         places.update(zip(column.tenants, range(column.base, column.end), strict=True))
@@ -332,7 +340,7 @@ def _describe_cause(
             cache.follow(flow.key, state.rewrites.changed_at)
         columns = cache.at(archive.outline(reader), *flow.key, cause.offset)
     except (DamagedRowError, NotLoadedError):
-        return  # The cause goes without its name until the batch is repaired or fetched.
+        return  # The diagnosis omits the key or tenant until the batch is repaired or fetched.
     if columns.row.is_removed(cause.offset):
         return
     names = columns.batch.keys if cause.named_by == BY_KEY else columns.batch.header(cause.named_by)

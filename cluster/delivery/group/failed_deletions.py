@@ -30,7 +30,7 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: The seconds between two warnings of a group.
+#: A group logs this warning at most once in this many seconds.
 _WARN_EVERY = 600.0
 #: A parser's error counts as a rejection from this attempt on, if the group would retry forever.
 _PARSER_ATTEMPTS = 3
@@ -84,7 +84,8 @@ class FailedDeletions:
         return charge.cause == log_pb2.RETRY_CAUSE_REJECT
 
     def _is_unknown(self, deletion: Subject, charge: Charge, now: float) -> bool:
-        # A settle cannot wait for the shared filter budget, so it uses its own and deducts the cost later.
+        # A settle cannot wait for the budget that all filters share. So it uses a budget of its own, and
+        # charges the cost to the shared budget later.
         if now != self._budget_at:
             self._budget, self._budget_at = Budget(), now
         evaluator, before = self._evaluator, self._budget.left

@@ -54,7 +54,8 @@ class FilterFailures:
         for offset in failed:
             if self._makes_letter(failures[offset]):
                 self._reject(flow, offset, failures[offset].error, now)
-                left[offset - first] = Verdict.DELIVER  # The record is marked as failed, so it is not sent.
+                # The record is not sent despite this verdict, because it has just been marked as failed.
+                left[offset - first] = Verdict.DELIVER
             else:
                 skipped.append(offset)
         if self._state.context.level() >= TALLIES.level:

@@ -301,7 +301,8 @@ class LiveGroup:
                 RecordsDelivered(self.state.name, topic, fetched.records, fetched.bytes)
             )
         if self.state.definition.semantics == Semantics.AT_MOST_ONCE:
-            # Records are settled before they are sent, and a handover may have waited for the delivery.
+            # An at-most-once fetch settles its records before they are sent, and may unblock a handover.
+            # Propose both now.
             self.proposing.propose_due(now)
         return fetched
 

@@ -36,7 +36,7 @@ _STEP = 1_000
 #: After a topic changes, this many groups are checked per step. An unaffected group takes about 15 us, and an
 #: affected group reloads all its rows.
 _TOPIC_STEP = 100
-#: The name of the timer for these steps; no group has such a name.
+#: The timer for the topic steps has this name, which no group can have.
 _TOPICS = "/"
 
 #: A due timer whose work could not be done fires again after this many seconds.
@@ -76,7 +76,8 @@ class LiveGroups:
         self._by_id: dict[str, Session] = {}
         self._claimed: dict[Claim, LiveGroup] = {}
         self._topics_at = 0  # The entry at this index was the last to change a topic.
-        self._of_topics: dict[str, None] = {}  # These groups have yet to check that change.
+        # These groups have not yet checked the latest change of a topic.
+        self._of_topics: dict[str, None] = {}
         self._unread: dict[str, LiveGroup] = {}  # These groups reload their rows once a change is visible.
         #: A heap of (time, group). An entry is stale unless it matches ``_next``.
         self._wheel: list[tuple[float, str]] = []
@@ -448,7 +449,7 @@ class LiveGroups:
             with self._context.read() as reader:
                 rows = list(islice(members.scan_all(reader, self._scanned), _STEP))
         except DamagedRowError as damage:
-            # A group is still loaded when a member joins it; the other groups stay unknown.
+            # Stop the scan. A group that the scan has missed is still loaded when a member joins it.
             self._scanning = False
             self._context.damaged(damage)
             return
@@ -505,7 +506,7 @@ class LiveGroups:
         first = self._wheel[0][0] if self._wheel else None
         self._next[name] = at
         if len(self._wheel) > 2 * len(self._next) + 64:
-            # Most entries are stale: a group moves its timer with every SettleOp.
+            # Rebuild the heap, because most entries are stale: a group moves its timer with every SettleOp.
             self._wheel[:] = [(when, each) for each, when in self._next.items()]
             heapify(self._wheel)
         else:

@@ -174,7 +174,7 @@ class Loading:
         if known and wanted is not None and wanted.fair_by != state.definition.fair_by:
             return "has another fair_by now"
         if known and wanted is not None and wanted.where != state.definition.where:
-            # Records that were read ahead have to be judged again.
+            # The new filter must be applied to the records that were already read ahead.
             return "has another filter now"
         return ""
 
@@ -195,7 +195,8 @@ class Loading:
         """Load the definition and the members from the rows."""
         state = self.state
         if rows.generation >= state.generation:  # Older rows may lack the partitions that were opened last.
-            # Positions are deleted with their topic or group; a new one of the same name starts afresh.
+            # A position is deleted with its topic or group, so a new topic or group of the same name starts
+            # afresh.
             for key in [key for key in state.partitions.by_key if key not in rows.flows]:
                 state.remove(key)
                 state.reassign()
@@ -289,10 +290,10 @@ class Loading:
                 moved = row.floor > partition.flow.durable
                 partition.flow.reload(row.floor, row.chunks, row.retries, charged.get(key, ()))
                 partition.flow.durable = row.floor
-                if partition.owner != row.owner:  # The row names a member that has left, or is back.
+                if partition.owner != row.owner:  # The row's owner has left the group, or has returned to it.
                     state.give(partition, row.owner)
                 if moved:
-                    # The answer that would have reported this floor is lost or late.
+                    # Notify the members now, because the answer that reports this floor is lost or late.
                     self._notifications.notify_committed(partition)
             partition.flow.restart = row.restart
             partition.flow.lost = partition.flow.lost or row.lost
@@ -319,7 +320,8 @@ class Loading:
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
         if self.state.owned:
-            # Only an owned partition gets a new slot, because a busy key awaits an ack for the old slot.
+            # Only an owned partition gets a new alias. In other groups, a busy key still waits for an ack
+            # with the old alias.
             self.state.give(partition, row.owner)
         else:
             for session in self.state.sessions_of(partition):

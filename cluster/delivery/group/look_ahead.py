@@ -18,12 +18,13 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: Records read in one step, some 2 us each, and the pause between two steps of any groups, in seconds.
+#: One step reads this many records, at about 2 us each. The next constant is the pause between steps, in
+#: seconds.
 STEP = 1_024
 PAUSE = 0.010
 #: Reading ahead pauses this long after a damaged batch. A member's fetch gets the batch repaired.
 _AFTER_DAMAGE = 1.0
-#: A chunk that is not cached costs a step as much as this many records. The miss starts a prefetch.
+#: A chunk that is not cached counts as this many records in a step, because the cache miss starts a download.
 _MISS_COST = 64
 
 
@@ -100,7 +101,7 @@ class LookAhead:
             if at >= flow.judged:
                 cost = self._skipping.judge_next(reader, flow, now) or 0
                 if not cost:
-                    return STEP  # The filter has to wait, so the step ends for all partitions.
+                    return STEP  # The filter has used up its budget, so the step ends for all partitions.
                 if flow.cursor >= flow.judged:
                     return cost  # All judged records were skipped, so their batch is not needed.
             columns = self._state.context.cache.at(reader, *flow.key, at)

@@ -23,9 +23,9 @@ class Notifications:
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
-        #: The group has records that are on their way from the archive.
+        #: If true, the group waits for records that are being fetched from the archive.
         self.is_fetching = False
-        #: Why the group's archived records cannot be fetched, until the next try.
+        #: This error says why the group's archived records cannot be fetched. The next try clears it.
         self.fetch_error: HoldfastError | None = None
         self._archive_warnings = LogLimit(1)
 
@@ -44,7 +44,8 @@ class Notifications:
             session.offer = self._state.offer
             return bus_pb2.SubscribeResponse(replay=session.offer)
         if confirmations and session.committed and session.confirmed and session.holder.share.is_handler:
-            # A delivery without records carries both in one message. Only handlers are known to accept one.
+            # An empty delivery carries committed offsets and confirmations in one message. Only handlers are
+            # known to accept an empty delivery.
             message = bus_pb2.SubscribeResponse()
             self.attach_confirmations(session, message.delivery)
             return message
@@ -132,7 +133,7 @@ class Notifications:
                 # A member must learn of a partition before it is asked to release it.
                 session.put(self._assignment(session))
             session.send(revoking=bus_pb2.Revoking(slots=each, within_ms=within_ms))
-        # An assignment that still has the partition tells the member that it keeps it.
+        # If a partition no longer has to move, a new assignment tells its member to keep the partition.
         for key in kept:
             kept_partition = state.partitions.get(key)
             if kept_partition is not None:

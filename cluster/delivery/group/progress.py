@@ -31,7 +31,8 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 #: A group that keeps losing records warns its members at most once in this time.
 _WARN_EVERY_US = 60_000_000
-#: If the disks are full, a failure waits at least this many seconds before its record is retried uncounted.
+#: If the disks are too full to store a failure, the leader waits at least this many seconds. Then it retries
+#: the record without counting the attempt.
 _ROOM_WAIT = 5.0
 _RETRIED = (NACK, EXPIRED, LOST, SUSPECTED)
 

@@ -90,7 +90,8 @@ class Proposing:
             backoff.tick(now)
             if self._loading.possible:
                 self._loading.load(now)
-            # Admit even while blocked: the records of a returning member are kept for a short time only.
+            # Admit members even while proposals are blocked, because a returning member's records are kept
+            # only briefly.
             self._answer_newcomers(now)
             if self._outcomes.wants_fence and backoff.until is None:
                 self._outcomes.fence_proposed()

@@ -35,13 +35,14 @@ class RateLimit:
     def available(self, now: float) -> int:
         """Return how many records the rate allows now. The group must have a rate."""
         rate, due = self._rate, self._history.due
-        # A slower rate before a change, or a clock that was set back, delays records by a burst at most.
+        # Cap the wait at one burst. It could be longer after the rate was raised, or after the clock was set
+        # back.
         if due.get(self._name, now) > (latest := now + rate.burst * rate.interval):
             due[self._name] = latest
         if self.wake_at is not None:
             self.wake_at = min(self.wake_at, latest)
             return 0
-        # The margin keeps a timer from ringing a rounding error too early, again and again.
+        # The small margin prevents a loop in which a rounding error makes the timer fire just too early.
         spare = (now - self._history.time_of(self._name, rate, now) + 1e-7) / rate.interval
         return min(math.floor(spare) + 1, rate.burst)
 
@@ -53,8 +54,9 @@ class RateLimit:
         """Return how many records a member may be sent now. A member that the rate refuses is woken later."""
         rate, holder = self._rate, session.holder
         slots = holder.credits
-        # Prefetched records would begin in a rush after a slow call. But a member that handles several
-        # ordered partitions at once needs them, or the records behind one slow call would fill its places.
+        # Limit the prefetch, because prefetched records would all start at once after a slow call. A member
+        # that handles several ordered partitions in parallel is exempt, or the records behind one slow call
+        # would fill its slots.
         if holder.share.is_handler and (holder.concurrency == 1 or not self._state.owned):
             slots = min(slots, holder.concurrency + rate.burst - 1 - holder.in_flight)
         if slots > 0 and (available := self.available(now)) > 0:
@@ -63,7 +65,8 @@ class RateLimit:
         if slots > 0:
             self.waiting[session] = None
             if self.wake_at is None:
-                # Half a burst keeps the wake-ups few, and a late timer still loses none of the rate.
+                # Wake up when half a burst is available. That needs few wake-ups, and a late timer still does
+                # not lower the rate.
                 self.wake_at = self._history.time_of(self._name, rate, now, max(1, rate.burst // 2))
         return 0
 

@@ -11,11 +11,11 @@ from holdfast.cluster.state.replay_view import StoredReplay, find_replay, progre
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Tells members that there is no replay to join.
+#: This offer tells members that there is no replay to join.
 NO_OFFER = bus_pb2.ReplayOffer()
 
-#: A replay with a rate sends the records of this many seconds at once, because each message costs the leader
-#: more than its records do.
+#: A replay with a rate sends its records in steps of this many seconds, because each message costs the leader
+#: more than the records in it.
 _STEP_S = 0.1
 #: A replay that was held up catches up by at most this many seconds.
 _CATCH_UP_S = 0.15
@@ -75,7 +75,7 @@ class Replaying:
         saved = self._tokens + (now - self._filled_at) * self._rate
         self._tokens = min(saved, step + max(self._rate * _CATCH_UP_S, 1.0))
         self._filled_at = now
-        # The margin keeps a timer from ringing a rounding error too early, again and again.
+        # The small margin prevents a loop in which a rounding error makes the timer fire just too early.
         if self._tokens + 1e-6 >= step:
             return math.floor(self._tokens + 1e-6)
         self.wake_at = now + (step - self._tokens) / self._rate

@@ -55,7 +55,7 @@ class Sending:
         self.rate_limit = RateLimit(state)
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
-        #: Streams that take no turns, and are woken for all new records.
+        #: These streams are woken for every new record, instead of taking turns.
         self._always: dict[Session, None] = {}
         self._flow_events: list[FlowEvent] = []
         #: Each member's at-most-once deliveries that are settled and not yet sent.
@@ -164,7 +164,7 @@ class Sending:
             return owed
         replay = self._state.replay
         allowed = None if replay is None else replay.allowance(now)
-        # At-most-once records have no leases, so nothing shows whether a member's places are free.
+        # At-most-once records have no leases, so the leader cannot see whether a member has free slots.
         if allowed is None and not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE:
             allowed = self.spreading.allowance(session, now)
         if not session.accepts_records or self._state.gathering or session.assignment_due:
@@ -172,7 +172,7 @@ class Sending:
         if self.definition.rate_limit and allowed != 0:
             allowed = min(self.rate_limit.allowance(session, now), allowed or session.holder.credits)
         if allowed == 0:
-            # The member is woken once it may have records. It must be sent its assignment first.
+            # The member will be woken when it may get records again. It must receive its assignment first.
             session.holder.linger_until = None
             self.turns.pass_on(session)
             return None
@@ -207,7 +207,8 @@ class Sending:
             if fetched.records:
                 self.turns.found(session)
         elif any(flow.unstored.is_awaited for flow in self.busy_flows):
-            # The member is idle until an ack is durable, unless the holder of that ack goes on first.
+            # This member can get records only once another member's ack is durable, so store the acks without
+            # delay.
             self._settling.end_spacing()
             self.turns.pass_on(session)
         elif (
@@ -328,8 +329,8 @@ class Sending:
             elif isinstance(event, Exhausted):
                 self._progress.end_exhausted(partition, now)
             elif isinstance(event, Cold) and flow.topic not in fetching:
-                # The cache prefetches the topic's other chunks if it has room. A damaged chunk never comes,
-                # so it must not keep the others from being requested.
+                # One request per topic suffices, because the cache prefetches the topic's other chunks if it
+                # has room. A damaged chunk never arrives, so its request does not count.
                 error = self._notifications.wake_after_fetch(event.chunk, now)
                 if error is None or error.retriable:
                     fetching.add(flow.topic)

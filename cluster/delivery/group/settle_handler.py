@@ -44,16 +44,17 @@ _TOO_OFTEN = "given back too often"
 #: Workers before release 0.8 do not set ``is_planned``, but their traceback names the exception.
 _RETRY_LATER = re.compile(r"^RetryLater(:|$)", re.MULTILINE)
 
-#: The maximum of acks, nacks, extensions and offset runs in a Settle. Each may need a refusal of its own.
+#: A Settle may have at most this many acks, nacks, extensions and offset runs, because each may need its own
+#: refusal.
 MAX_ITEMS = 16_384
 
-#: The maximum of offsets in a Settle. A run counts as at most ``_MOST_HELD`` offsets, because a partition has
-#: no more in flight.
+#: A Settle may name at most this many offsets. A run counts as at most ``_MOST_HELD`` offsets, because a
+#: partition never has more in flight.
 MAX_NAMED = 2_000_000
 _MOST_HELD = 200_000
 _FEW = MAX_NAMED // _MOST_HELD
 
-#: The longest a lease may be extended by at once.
+#: One request may extend a lease by at most this many milliseconds.
 MAX_EXTENSION_MS = 7 * DAY_MS
 
 
@@ -93,7 +94,8 @@ class Acks:
             if tally.acked or tally.released:
                 self._state.context.report(OutcomesReceived(self._state.name, tally.acked, tally.released))
             if message.nacks or not self._takes_next(session, tally.acked, message.credits):
-                # ``Progress.lease_ended`` has marked the partitions of the freed records as busy.
+                # Wake a member for the freed records. ``FlowProgress.lease_ended`` has already marked their
+                # partitions as busy.
                 self._sending.call()
             session.notify()
 
@@ -133,7 +135,7 @@ class Tally:
     released: int = 0
     charged: int = 0
     failed: list[RecordPlace] = field(default_factory=list)
-    #: An ack was refused behind an unsettled record of its ordered partition.
+    #: If true, an ack was refused because an earlier record of its ordered partition is not settled.
     has_late_follower: bool = False
 
 
@@ -165,13 +167,14 @@ class SettleHandler(NamedTuple):
             InvalidArgumentError: the message is too long, and nothing of it is done; or it is
                 malformed, and the parts before are done.
         """
-        # Copy to lists for speed: iterating a repeated field rebuilds its messages, and ends in an exception.
+        # Copy to lists for speed: each iteration over a repeated field rebuilds its messages and raises an
+        # exception at the end.
         acks, nacks, extensions = message.acks[:], message.nacks[:], message.extensions[:]
         _check_length(acks + [each.of for each in extensions], len(nacks))
         session, refusals = self.session, list[bus_pb2.Refusal]()
 
         session.unsettled += 1
-        # Remember the aliases: by the time of the answer the partitions may have others, or be gone.
+        # Remember the aliases now. When the log answers, the partitions may have new aliases or be gone.
         numbers = {ack.slot for ack in acks} | {nack.slot for nack in nacks}
         named = [partition for partition in map(self.partitions.at, numbers) if partition is not None]
         aliases = {partition.key: partition.alias for partition in named}
@@ -184,7 +187,8 @@ class SettleHandler(NamedTuple):
                 session.confirm(message.number)
             elif message.number or refusals:
                 session.send(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
-            # The earlier record may be handled again, so the member has to forget this late ack.
+            # The earlier record may be handled again, so the member must forget its late ack. A new
+            # assignment makes it do so.
             session.assignment_due |= self.tally.has_late_follower
 
         receipt = Receipt(answer)
@@ -225,7 +229,8 @@ class SettleHandler(NamedTuple):
                 self.settling.floor(flow.key, floor, self.now)
             partition.settled_by(self.session, max(end for _, end in outcome.settled))
         else:
-            self.settling.follow(flow.key, receipt)  # The original of a repeated ack may not be durable yet.
+            # This ack is a repetition, and the first ack may not be durable yet.
+            self.settling.follow(flow.key, receipt)
         # A lease ends even if its ack settles nothing, as after a seek.
         self.progress.lease_ended(partition)
         if self.definition.ordering == Ordering.PARTITION:
@@ -252,7 +257,8 @@ class SettleHandler(NamedTuple):
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
         if nacked.charge is not None:
             released = kind == bus_pb2.NACK_KIND_RELEASE
-            # An erase on a broker of an older release would leave the traceback in its log.
+            # Store a traceback only from this feature level on, because an older broker could not erase it
+            # from its log.
             keeps_traceback = nack.error and self.level() >= TRACEBACKS.level
             charge = Charge(
                 partition.key,

@@ -34,16 +34,17 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
-#: Records that are judged in one step, so that a large batch does not hold up other groups.
+#: One step checks at most this many records, so that a large batch does not hold up other groups.
 STEP = 2_048
-#: A step costs this many units of the budget, plus one unit per this many bytes of a decoded batch.
+#: A step costs this many units of the budget, plus one unit for each ``_BYTES_PER_COST`` bytes of a decoded
+#: batch.
 _BATCH_COST = 64
 _BYTES_PER_COST = 512
-#: The work of reading a record of a small batch that is joined with others.
+#: Reading one record of a joined small batch costs this many units of the budget.
 _JOINED_COST = 16
 #: Small batches are joined up to this many records, so that reading them leaves budget for the filter.
 _AHEAD = 256
-#: The work of judging a redriven copy.
+#: Checking whether a redriven copy is for this group costs this many units of the budget.
 _COPY_COST = 100
 
 _SKIPPED_RUN = re.compile(b"[^%c]+" % Verdict.DELIVER)
@@ -56,7 +57,8 @@ class Skipping:
         self._state = state
         self._settling = settling
         self._filter: RecordFilter | None = None
-        #: The bytes of the stored definition that last matched the loaded filter; they need no new check.
+        #: These bytes of the stored definition are known to match the loaded filter, so they need no new
+        #: check.
         self._confirmed = b""
         self._failures = FilterFailures(state, settling)
         #: The searches for removed records that wait for archived chunks.
@@ -130,14 +132,16 @@ class Skipping:
         flow.judged = end
         self.skip(flow, first, verdicts, now)
         if isinstance(flow, KeyedFlow):
-            flow.cursor = max(flow.cursor, end)  # The flow would read these batches only to pass them.
+            # Move the cursor here, or the flow would read these batches only to skip their records.
+            flow.cursor = max(flow.cursor, end)
         self._report(flow, first, verdicts, now)
 
     def _pass_hole(self, flow: Flow, hole: IndexRow, now: float) -> int:
         """Skip a run of removed records at the cursor, and return the cost. At the floor, all go at once."""
         first, end = flow.cursor, min(hole.next_offset, flow.stop)
         if first < flow.seen:
-            end = min(end, flow.seen)  # ``pass_removed`` has settled these, or members hold them.
+            # Removed records below ``seen`` were settled by ``pass_removed``, or members still hold them.
+            end = min(end, flow.seen)
         else:
             if first > flow.window.floor:
                 end = min(end, first + flow.room)

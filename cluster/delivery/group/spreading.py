@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.membership.sessions import Session
 
-#: Behind calls as short as this, a record waits too briefly to be worth a message to another worker.
+#: If a handler's calls are shorter than this, its prefetched records wait too briefly to be worth sending to
+#: another worker.
 _QUICK_SECONDS = 0.05
-#: A handler asks for this many records for each place, until it finds its calls quick or is told otherwise.
+#: A handler prefetches this many records per slot, unless its calls are quick or its user has set the
+#: prefetch.
 _LEAST_PREFETCH = 2
 
 
@@ -32,7 +34,8 @@ class Spreading:
         if session in self._since and (ended := held - session.holder.in_flight) > 0:
             seconds = (now - self._since[session]) * min(held, session.holder.concurrency) / ended
             self._since[session] = now
-            # A handler that turns slow releases many records at once, which must not look like speed.
+            # A handler that has become slow releases many records at once, so a Settle with nacks never
+            # counts as quick.
             (self._quick.discard if has_nacks or seconds > _QUICK_SECONDS else self._quick.add)(session)
 
     def remove(self, session: Session) -> None:

@@ -68,7 +68,7 @@ class GroupState:
         self.calls = RecentCalls()
         self.replay: Replaying | None = None
         self.offer = NO_OFFER
-        #: The latest warning to the members, until a call of ``Receive`` takes it.
+        #: The latest warning to the members stays here until a call of ``Receive`` takes it.
         self.notice: bus_pb2.Notice | None = None
         #: The members are warned of the next loss of records that happens at this time or later.
         self.warns_of_loss_from_us = 0

@@ -15,7 +15,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.v1.groups_pb2 import RecordStatus
 
-#: A search goes on to no further partition once it has read this many rows.
+#: A search starts no further partition once it has read this many rows.
 _MAX_ROWS = 20_000
 _URGENCY = {STUCK: 0, RETRYING: 1}
 

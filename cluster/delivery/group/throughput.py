@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-#: Seconds in one counting window. The rate covers the current window and the one before.
+#: A counting window lasts this many seconds. The rate covers the current window and the previous window.
 _SPAN = 15.0
 
 

@@ -19,7 +19,8 @@ class Turns:
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
-        #: The waiting streams, oldest first, each with the round in which it last looked for records.
+        #: This maps each waiting stream to the round in which it last looked for records. The oldest stream
+        #: comes first.
         self._waiting: dict[Session, int] = {}
         self._round = 0
         self._called: Session | None = None

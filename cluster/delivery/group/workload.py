@@ -32,7 +32,9 @@ def workload_of(holders: Iterable[Holder], flows: Iterable[Flow], *, at_most_onc
         at_most_once: records are settled when they are sent, so a member that has enough of them is known by
             its credits only.
     """
-    behind = Counter[Holder]()  # A run of one key keeps only one handler busy.
+    # This counts the records that wait behind the first record of a key's run, because they occupy no
+    # handler.
+    behind = Counter[Holder]()
     for flow in flows:
         if isinstance(flow, KeyedFlow) and (shared := flow.key_queues.shared):
             holder_of = {queue_id: holder for holder, _, queue_id in list(flow.leases.held.values())}

@@ -16,15 +16,17 @@ from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch, e
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 
-#: The memory that a record takes beside its bytes: three objects, their list slots, a hash.
+#: A cached record takes this much memory in addition to its bytes: three objects, their list items and a
+#: hash.
 _RECORD_OVERHEAD = 200
-#: The memory that even a batch of one record takes: its message's arena, its index row, its lists.
+#: Every cached batch takes at least this much memory, for its protobuf arena, its index row and its lists.
 BATCH_OVERHEAD = 3_000
-#: The cache remembers the last rewrite of at most this many partitions more than it has entries for.
+#: The cache may remember the last rewrite of this many partitions for which it has no entries.
 _SPARE_PARTITIONS = 1_024
 #: The approximate bytes of a record's framing in a message.
 _FRAME = 16
-#: Records up to this average size are kept encoded as well. For larger ones that would save little time.
+#: The cache also keeps records of at most this average size in encoded form. For larger records, that saves
+#: little time.
 _SMALL = 512
 #: A hole is read in parts of this many blank records.
 _HOLE_PART = 256
@@ -100,7 +102,8 @@ class Columns:
         self._tenants: TenantColumn | None = None
         content = sum(map(len, self.values)) + sum(map(len, self._keys or ()))
         self._is_small = content <= _SMALL * batch.count
-        #: Its approximate memory, in bytes: values are held both in the decoded message and as objects.
+        #: This estimates the memory in bytes. Each value is held both in the decoded message and as a Python
+        #: object.
         self.size = (3 if self._is_small else 2) * content + _RECORD_OVERHEAD * batch.count
         self.size += BATCH_OVERHEAD
         if (headers := batch.header_column) is not None:
@@ -179,7 +182,8 @@ class BatchCache:
         self._max_bytes = max_bytes
         self._entries: OrderedDict[tuple[int, int, int], Columns] = OrderedDict()
         self._bases: dict[tuple[int, int], list[int]] = {}
-        #: For partitions that have entries: the log index of the last rewrite that these reflect.
+        #: This maps each partition with cached entries to the log index of the last rewrite that those
+        #: entries include.
         self._rewritten_at: dict[tuple[int, int], int] = {}
         self.bytes = 0
 
@@ -192,7 +196,8 @@ class BatchCache:
             for base in self._bases.pop(key, ()):
                 self.bytes -= self._entries.pop((*key, base)).size
             if len(self._rewritten_at) >= len(self._bases) + _SPARE_PARTITIONS:
-                # No eviction removes a partition that has no entries, such as one of a deleted topic.
+                # Forget the partitions without entries, such as those of deleted topics, because eviction
+                # never removes them.
                 self._rewritten_at = {k: at for k, at in self._rewritten_at.items() if k in self._bases}
             self._rewritten_at[key] = rewritten_at
 
@@ -208,7 +213,7 @@ class BatchCache:
         """
         columns = self.cached(topic_id, partition, offset)
         if columns is None:
-            # A join ends at the next entry, so that entries never overlap.
+            # Stop joining batches at the next cached entry, so that entries never overlap.
             bases = self._bases.get((topic_id, partition), [])
             index = bisect_right(bases, offset)
             stop = min([offset + ahead, *bases[index : index + 1]])

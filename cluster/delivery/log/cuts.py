@@ -11,7 +11,7 @@ from holdfast.storage import journal, partitions
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
 
-#: A topic id, a partition and the next offset.
+#: This holds a topic id, a partition and the next offset to read.
 Reached = tuple[int, int, int]
 
 
@@ -46,7 +46,8 @@ def check_offsets(
     def may_be_lost(place: Reached) -> bool:
         topic_id, partition, offset = place
         state = partitions.read_state(reader, topic_id, partition)
-        # Once retention has passed the fork, the partition no longer shows at which offset the fork was.
+        # Once retention has removed the records around the fork of the histories, the fork's offset is
+        # unknown.
         return offset > 0 and (
             state is None
             or state.trimmed_at > fork

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import xxhash
 
-#: (topic id, partition)
+#: This holds a topic's id and a partition's number.
 PartitionKey = tuple[int, int]
 
 _hash = xxhash.xxh64_intdigest

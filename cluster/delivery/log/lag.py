@@ -23,7 +23,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 from holdfast.storage.topics import TopicRow
 
-#: Topic id and partition.
+#: This holds a topic's id and a partition's number.
 Key = tuple[int, int]
 
 _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
@@ -34,18 +34,18 @@ class FlowLag(NamedTuple):
 
     topic: str
     key: Key
-    records: int  # not settled
-    oldest_append_us: int  # of them; 0: there are none
-    last_append_us: int  # of the partition; 0: nothing was ever appended
-    floor: int  # everything below is settled; where the group will begin when it has not
+    records: int  # This many records are not settled.
+    oldest_append_us: int  # This is the append time of the oldest unsettled record, or 0 if there is none.
+    last_append_us: int  # This is the partition's last append time, or 0 if nothing was ever appended.
+    floor: int  # All lower offsets are settled. For a group that has not begun, this is its start offset.
     end: int
-    retrying: int  # records that wait for another attempt or are parked
-    parked: int  # of them
-    looked: int  # rows read to compute this
-    oldest_live_us: int  # as oldest_append_us, parked records aside
-    flow: bytes = b""  # the prefix of the group's rows in this partition
-    first: int = 0  # the floor, or the first record that retention has kept
-    is_ordered: bool = False  # by partition
+    retrying: int  # This many records wait for another attempt or are parked.
+    parked: int  # This many of the retrying records are parked.
+    looked: int  # This many rows were read to compute the lag.
+    oldest_live_us: int  # This is like ``oldest_append_us``, but ignores parked records.
+    flow: bytes = b""  # This is the key prefix of the group's rows in this partition.
+    first: int = 0  # This is the floor, or the first record that retention has kept if that is higher.
+    is_ordered: bool = False  # If true, the group is ordered by partition.
 
 
 class LagReader:
@@ -158,7 +158,7 @@ class LagReader:
         looked = 1
         above = row.settled_above
         if above and first > floor:
-            # Retention has passed some of them.
+            # Retention has removed some of the settled records above the floor, so they no longer count.
             passed, chunks = _count(reader, flow, floor, first)
             above, looked = above - passed, looked + chunks
         records = end - first - above

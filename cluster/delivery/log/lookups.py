@@ -10,7 +10,7 @@ from holdfast.storage.archive import NotLoadedError
 _K = TypeVar("_K")
 _V = TypeVar("_V")
 
-#: An attempt ends after this many misses, because no more chunks are fetched at once.
+#: An attempt ends after this many cache misses, because the cache fetches at most this many chunks at once.
 _MAX_MISSES = 32
 
 

@@ -29,7 +29,7 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
 _UNLIMITED = 1 << 62
-#: Opening a partition counts as so many index rows, which keeps a step over many partitions short.
+#: Opening a partition counts as reading this many index rows, which keeps a step over many partitions short.
 _OPENING_ROWS = 8
 
 
@@ -85,7 +85,7 @@ class MergedLog:
     def __init__(self, window: TimeWindow | None, *, joins: bool = False, with_blanks: bool = False) -> None:
         self._joins, self._with_blanks = joins, with_blanks
         self._window = window
-        #: The next batch of each span that has one.
+        #: This heap holds the next batch of each span that has batches left.
         self._heads: list[tuple[tuple[int, int, int], IndexRow, Span]] = []
 
     @property
@@ -118,7 +118,7 @@ class MergedLog:
         reader = fetching_within(reader, window)
         scans: dict[Span, Iterator[IndexRow]] = {}
         stops: dict[Span, int] = {}
-        # The index rows decide how far each span gets. Then each span is read in one go.
+        # First the index rows decide how far each span gets in this step. Then each span is read in one call.
         while heads and max_rows > 0:
             _, row, span = heads[0]
             end = row.base_offset + row.count
@@ -129,7 +129,8 @@ class MergedLog:
                         break
                 if span not in scans:
                     max_rows -= _OPENING_ROWS
-                    # The head is from an earlier step. This raises if its chunk is not cached now.
+                    # An earlier step read this index row. Look it up again, which raises if its chunk is no
+                    # longer cached.
                     partitions.index_at(reader, row.topic_id, row.partition, row.base_offset)
                     scans[span] = _rows(reader, span, end)
                 following = next(scans[span], None)
@@ -152,7 +153,8 @@ class MergedLog:
         return MergedStep(slices, list(stops))
 
     def _read(self, reader: Reader, span: Span, stop: int) -> Iterator[Slice]:
-        # The partitions of a deleted topic go step by step, its definition at once.
+        # Check the topic's row, because a deletion removes that row at once but removes the partitions in
+        # steps.
         if topics.read(reader, span.ref.topic_id) is None:
             raise topic_deleted(span.ref)
         offset = span.offset

@@ -22,7 +22,7 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: The bytes that a run counts beside its batch: its place in a message, with a topic's name.
+#: Each run adds this many bytes to a message in addition to its batch, for the topic's name and the offsets.
 _RUN_OVERHEAD = 300
 
 
@@ -44,13 +44,13 @@ class Step:
     """Holds the result of one read step."""
 
     slices: list[Slice]
-    next_offset: int  # where to go on
-    start_offset: int  # of the partition
-    end_offset: int  # of the partition: the log end in this snapshot
+    next_offset: int  # The next step continues at this offset.
+    start_offset: int  # This is the partition's first offset.
+    end_offset: int  # This is the partition's end in this snapshot.
     bytes: int = 0
     records: int = 0
-    rows: int = 0  # index rows looked at
-    #: The end of the time window was reached: nothing will follow.
+    rows: int = 0  # The step has read this many index rows.
+    #: If true, the step reached the end of the time window, and no more records will follow.
     finished: bool = False
 
 
@@ -99,13 +99,13 @@ def read_step(
     rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset)
     while expected < limit and (row := _next_row(rows, step)) is not None:
         if row.base_offset > expected:
-            break  # a gap in the index: reported below
+            break  # The index has a gap, which the code below reports.
         expected = row.next_offset
         if step.rows >= max_rows:
             return step
         step.rows += 1
         if window is not None and not may_lie_in(window, row):
-            # Only append time rises with the offset; a late event may come at any time.
+            # Only append times rise with the offset. A record with an earlier event time may still follow.
             if window.basis == "append" and row.append_time_us >= window.to_us:
                 step.finished = True
                 return step

@@ -16,7 +16,7 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 from holdfast.v1.replays_pb2 import ReplayDefinition
 
-#: Index rows of one topic that are searched for records whose event time is out of order.
+#: At most this many index rows of a topic are searched for records whose event time is out of order.
 _SEARCHED_ROWS = 16_384
 
 
@@ -68,7 +68,8 @@ def window_of(
             end = window.stored_stop(reader, ref, state, _SEARCHED_ROWS // topic.partitions)
         if window.missed and asked.start.HasField("time_us"):
             raise _start_removed(ref, state)
-        # A time lies between other records in each partition, so only an offset shows a reversed window.
+        # A time maps to different offsets in each partition, so only a window of offsets is refused as
+        # reversed.
         if end < start and window.times is None:
             raise invalid(
                 "end", f"the end, offset {end}, lies before the start, offset {start}, in {ref.topic!r}"

@@ -26,8 +26,8 @@ class AtRisk(NamedTuple):
     group: str
     topic: str
     key: PartitionKey
-    first: int  # the group's floor, or the partition's first offset if that is higher
-    chunks: tuple[tuple[int, int], ...]  # the bits of the records that are settled above the floor
+    first: int  # This is the group's floor, or the partition's first offset if that is higher.
+    chunks: tuple[tuple[int, int], ...]  # These bitmaps mark the settled records above the floor.
 
 
 def at_risk(reader: Reader, trims: Mapping[PartitionKey, int]) -> list[AtRisk]:

@@ -126,7 +126,8 @@ def join_following(
     rows, batches = [head], [data]
     max_bytes, max_hole = min(max_bytes, MAX_JOINED_BYTES), _MAX_FILLED_HOLE if with_blanks else 0
     following = islice(_small_rows(reader, head, stop, max_bytes, max_hole, window), max_rows - 1)
-    # Only a batch's bytes show whether it can be joined. Reads start small, so a short join wastes little.
+    # Only a batch's bytes show whether it can be joined. Read few batches at first, so that little is wasted
+    # if the join ends early.
     while more := list(islice(following, 3 * len(rows))):
         found = _read_joinable(reader, more)
         rows += more[: len(found)]
@@ -163,7 +164,8 @@ def _small_rows(
 ) -> Iterator[IndexRow]:
     """Yield the rows after ``head`` as long as the index says that their batches can be joined with it."""
     end, room = head.next_offset, max_bytes - head.length
-    # The read that begins at an unreadable row raises the error, after the records before it were served.
+    # Stop silently at an unreadable row, so that the records before it are served. The next read raises the
+    # error.
     with suppress(DamagedRowError, NotLoadedError):
         for row in partitions.rows_from(reader, head.topic_id, head.partition, end):
             if row.base_offset != end or row.removed or row.length > SMALL_BYTES:

@@ -29,7 +29,8 @@ class UnstoredRows:
         self.definition = definition
         self.generation = 0
         self._members: dict[str, MemberRow] = {}
-        self._owners: dict[PartitionKey, tuple[str, int]] = {}  # owner, and the generation it began in
+        # Each value holds the owner, and the generation in which it got the partition.
+        self._owners: dict[PartitionKey, tuple[str, int]] = {}
         self._topics_seen: frozenset[int] = frozenset()
         #: The stored fences, which a seek sets.
         self._fences: dict[PartitionKey, int] = {}
@@ -44,7 +45,8 @@ class UnstoredRows:
         if stored is None:
             stored = GroupRows(0, None, True, frozenset(), [], {})
         self._fences = {key: row.fence for key, row in stored.flows.items()}
-        # The last change may not be visible yet: then the rows are those of the generation before.
+        # If the last change is not visible in the store yet, the stored rows belong to the previous
+        # generation.
         generation = self.generation if visible >= self.generation else self.generation - 1
         return GroupRows(
             max(generation, stored.generation),
@@ -80,5 +82,5 @@ class UnstoredRows:
 
     def _owned(self, key: PartitionKey, row: StoredFlow) -> StoredFlow:
         owner, since = self._owners.get(key, ("", 0))
-        # A seek has a later index than the change of owner before it: its fence is another one.
+        # The fence is the log index of the last change of owner or of the last seek, whichever came later.
         return replace(row, fence=max(since, row.fence), owner=owner if owner in self._members else "")

@@ -120,11 +120,12 @@ class Window:
         kind = self._end.WhichOneof("position")
         if kind is None or (kind == "offsets" and ref.partition not in self._end.offsets.offsets):
             return None
-        # A late event may lie at any offset, and a reader that follows may not have reached its end yet.
+        # The end is unknown in two cases: a late event may lie at any offset, and a following reader's end
+        # time may lie in the future.
         if kind == "time_us" and (follow or self._basis == "record"):
             return None
         stop = self._offset(reader, ref, state, self._end)
-        # Nobody knows at which offset of a gap a time or a cut lies, so the window includes the whole gap.
+        # The times and log indexes inside a gap are unknown, so the window includes the whole gap.
         gap = (
             archive.chunk_at(reader, ref.topic_id, ref.partition, stop)
             if kind in ("cut", "time_us")
@@ -157,7 +158,7 @@ class Window:
             return state.next_offset
         if last is None:
             return stop
-        # The last row with a late event may stand for a whole chunk.
+        # The last row that has a late event may be a whole archived chunk, so search that chunk's batches.
         batches = rewrites.rows_between(reader, *key, max(stop, last.base_offset), last.next_offset)
         return max((row.next_offset for row in batches if row.min_timestamp_us < end_us), default=stop)
 

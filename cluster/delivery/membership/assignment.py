@@ -38,7 +38,7 @@ def assign(
                 owned[owner].add(key)
             else:
                 orphans.append(key)
-    # Partitions with the fewest readers go first, before those readers fill up with others.
+    # Assign the partitions with the fewest possible readers first, before those readers get other partitions.
     orphans.sort(key=lambda key: (len(readers[key[0]]), key))
     for key in orphans:
         owned[min(readers[key[0]], key=lambda name: (len(owned[name]), name))].add(key)

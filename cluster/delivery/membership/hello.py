@@ -16,10 +16,11 @@ from holdfast.v1 import bus_pb2
 #: The supported protocol versions: 0 for clients without leases, and the current one.
 PROTOCOLS = (0, 2)
 
-#: The highest concurrency that a member may declare. The search for a killing record starts there.
+#: A member may declare at most this concurrency. The search for a record that crashes workers starts at that
+#: width.
 MAX_CONCURRENCY = 10_000
 
-#: How many records a member may claim to still work on, and in how many partitions (a group's limit).
+#: A returning member may claim at most this many records. The next constant limits their partitions.
 MAX_HOLDING = 200_000
 MAX_HELD_PARTITIONS = 16_384
 

@@ -12,7 +12,8 @@ from itertools import count
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition
 
-#: A silent stream keeps the leases that it extended, so it is checked again this many times per timeout.
+#: A silent stream keeps the leases that it has extended, so the leader checks it again this many times per
+#: timeout.
 _AGAIN = 8
 
 

@@ -113,9 +113,10 @@ class Members:
         if seat is None:
             return False
         seat.session = None
-        if session.welcomed:  # A member that was not welcomed never counted as back.
+        # A member that was never welcomed has not returned, so its time of absence continues.
+        if session.welcomed:
             seat.away_since = now
-        # A static member keeps its seat after an orderly stop, which is taken for a restart.
+        # A static member keeps its seat after an orderly stop, because it is expected to restart.
         seat.waited, seat.over = orderly, orderly and not seat.fixed
         seat.ghost, seat.leased_until = (None, 0.0) if orderly else (session, session.awaited_until)
         self._away[member] = seat

@@ -61,9 +61,10 @@ class Rebalance:
         reads: Callable[[str], Collection[int] | None] = lambda member: None,
     ) -> None:
         self.in_flight: Reshape | None = None
-        #: Partitions whose owner is changed by the operation in flight.
+        #: The operation in flight changes the owners of these partitions.
         self.moving: frozenset[PartitionKey] = frozenset()
-        #: Members that the operation in flight removes: one that reconnects now joins as a new member.
+        #: The operation in flight removes these members. If one of them reconnects now, it joins as a new
+        #: member.
         self.leaving: frozenset[str] = frozenset()
         #: Maps each partition that has to move to the deadline of its hand-over.
         self.draining: dict[PartitionKey, float] = {}

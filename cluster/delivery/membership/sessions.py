@@ -16,7 +16,8 @@ from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.errors import HoldfastError
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: With this many messages queued for a client that does not read, its requests are not read either.
+#: Once this many messages are queued for a client that does not read them, the broker stops reading its
+#: requests.
 MAX_WAITING = 1_024
 
 

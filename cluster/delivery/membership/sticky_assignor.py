@@ -48,7 +48,8 @@ def share_out(
     for key in sorted(partitions):
         kept.get(previous.get(key, ""), pool).append(key)
     share, larger = divmod(sum(map(len, kept.values())) + len(pool), len(kept))
-    most_first = sorted(kept, key=lambda name: -len(kept[name]))  # stable: by id where equal
+    # The sort is stable, so members with equally many partitions stay in the order of their ids.
+    most_first = sorted(kept, key=lambda name: -len(kept[name]))
     wanting: dict[str, int] = {}
     for index, name in enumerate(most_first):
         lacks = share + (index < larger) - len(kept[name])
@@ -67,7 +68,7 @@ def _give_up(owned: list[PartitionKey], count: int) -> list[PartitionKey]:
     This keeps the remaining partitions spread over the topics.
     """
     by_topic: dict[int, list[PartitionKey]] = defaultdict(list)
-    for key in owned:  # ascending
+    for key in owned:  # The keys are in ascending order.
         by_topic[key[0]].append(key)
     fullest = [(-len(keys), -topic) for topic, keys in by_topic.items()]
     heapify(fullest)

@@ -28,10 +28,11 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.retries import State
 
-#: How many records may wait in key queues. Beyond that, a tenant waits until its next record's key is free.
+#: At most this many records wait in key queues. Beyond that, a tenant waits until the key of its next record
+#: is free.
 MOST_DEFERRED = 50_000
 
-#: A record that may go out: its offset, its batch, and its queue.
+#: This describes a record that may be delivered: its offset, its batch and its queue id.
 _Next = tuple[int, Columns, int]
 
 
@@ -48,13 +49,13 @@ class FairFlow(KeyedFlow):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition, limits: TenantLimits) -> None:
         self.limits = limits
         self.tenants = TenantQueues(key, limits)
-        #: Due retries take turns among themselves, within their share of a member.
+        #: The tenants with due retries take turns, within the share of a member's time that retries get.
         self.due = TenantQueues(key, limits)
         self.fair_by = definition.fair_by
         self._by_key = definition.ordering == Ordering.KEY
-        #: Failed records of each tenant, counted at most once a call.
+        #: This counts each tenant's failed records. It is computed at most once per call.
         self._failed: Counter[int] | None = None
-        #: The cached result of ``_queues_ahead``; None: it has to be computed again.
+        #: This caches the result of ``_queues_ahead``. None means that the result must be computed again.
         self._ahead: dict[int, int] | None = None
         #: The ready queues that the current pick has left to another holder; see ``UnstoredAcks``.
         self._blocked: list[int] = []
@@ -241,7 +242,7 @@ class FairFlow(KeyedFlow):
             offset = tenant.again[0]
             row = self.retrying.get(offset)
             if offset in self.window or offset in self.leases.held:
-                goes = False  # settled, or handed out under another entry
+                goes = False  # The record is settled, or another entry of the queue has already delivered it.
             else:
                 goes = (
                     not is_retry
@@ -253,7 +254,7 @@ class FairFlow(KeyedFlow):
             if columns is not None:
                 if row is None:
                     if self._by_key and columns.tenants(self.fair_by).queue_id_at(offset):
-                        continue  # it has no row any more, and comes with its queue
+                        continue  # The record no longer has a retry row, so its key's queue will deliver it.
                     return offset, columns, 0
                 self.retrying.disarm(offset)
                 if row.queue_id:
@@ -263,7 +264,7 @@ class FairFlow(KeyedFlow):
             queue_id = tenant.queue_ids[0]
             queue = self.key_queues.queues[queue_id]
             assert queue, "a queue that is ready has a first record"
-            if queue[0] in self.window:  # it was trimmed
+            if queue[0] in self.window:  # Retention has removed the record.
                 del tenant.queue_ids[0]
                 self.open_queue(queue_id)
                 while self.key_queues.ready:

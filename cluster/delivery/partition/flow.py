@@ -22,13 +22,14 @@ from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2
 
-#: A record that a session releases this often between two pauses has failed; else it would circle for ever.
+#: A record counts as failed once a session has released it this often without pausing. Otherwise the record
+#: could be delivered and released forever.
 MOST_RELEASES = 100
 
 #: A run of offsets gets at most this many refusals. The last one covers the rest of the run.
 MOST_REFUSED = 4
 
-#: Gives the batch that holds a record; it may raise DamagedRowError.
+#: This function returns the batch that holds an offset. It may raise DamagedRowError.
 Find = Callable[[int], Columns]
 
 
@@ -140,7 +141,8 @@ class Flow(FlowRows):
         """Settle a record regardless of its holder; this leader may not know its lease."""
         self.settled_in_log([(offset, offset + 1)])
         self.seen = max(self.seen, self.window.top)
-        self.unstored.freed.append(WHOLE)  # The record's key may not have been read.
+        # Block the whole partition until the ack is durable, because the record's key may be unknown.
+        self.unstored.freed.append(WHOLE)
 
     # -- disconnects, reconnects --------------------------------------------
 
@@ -187,7 +189,7 @@ class Flow(FlowRows):
             self.leases.restore(it)
         for it in again:
             self._forget_extension(it)
-        # In an ordered partition this also voids kept leases behind a failed or released record.
+        # In an ordered partition, this also ends the leases of all records after a failed or released record.
         charged = [self.charge_lease(it) for it in failed]
         self._again(again)
         return charged
@@ -210,7 +212,8 @@ class Flow(FlowRows):
             before: the holder of the member's previous stream, if this leader knew it.
         """
         kept: list[Range] = []
-        self.rewritten_at = 0  # The claims may be of records that were removed since.
+        # Force a new check for removed records, because a claimed record may have been removed meanwhile.
+        self.rewritten_at = 0
         if before is not None:
             for first, end in ranges:
                 for it in self.leases.take(before, 0, first, end):

@@ -32,22 +32,22 @@ class Pause(NamedTuple):
     """Describes why delivery of a partition is paused."""
 
     reason: PauseReason
-    offset: int  # the record that holds it up
+    offset: int  # The record at this offset holds up the partition.
 
 
 class PauseChanged(NamedTuple):
     """Reports that a flow paused, resumed, or is paused for a new reason."""
 
     flow: FlowView
-    pause: Pause | None  # None: it goes on
+    pause: Pause | None  # None means that delivery has resumed.
 
 
 class Trimmed(NamedTuple):
     """Reports that retention removed unsettled records, so the new floor has to be proposed."""
 
     flow: FlowView
-    before: int  # the old floor
-    floor: int  # the new floor
+    before: int  # This was the floor before the trim.
+    floor: int  # This is the floor after the trim.
 
 
 class Vanished(NamedTuple):

@@ -48,11 +48,14 @@ class FlowRows(ABC):
         self.topic = topic
         #: The generation in which the current owner got the partition, or 0 if there are no owners.
         self.fence = 0
-        #: The group's last seek. A redriven copy is skipped if that seek rereads its original.
+        #: This is the group's last seek. The group skips a redriven copy if that seek makes it read the
+        #: original again.
         self.restart = Restart()
-        #: The records of members that died or fell silent: the first offset and the end of each range.
+        #: Members died or fell silent while they held these records. First offsets and ends of ranges
+        #: alternate.
         self.lost: tuple[int, ...] = ()
-        #: The floor the log holds, which lags behind ``window.floor``; the group sets it from results.
+        #: This is the floor that the log has stored, which lags behind ``window.floor``. The group sets it
+        #: from the log's answers.
         self.durable = 0
         self.window = Settled()
         self.retrying = Retrying()
@@ -61,12 +64,13 @@ class FlowRows(ABC):
         self.cursor = 0
         #: The flow tracks no record from this offset on. The value is never below the cursor.
         self.seen = 0
-        #: A named replay starts with gaps: settled records far ahead. Only ``notice_gaps`` moves ``seen``
-        #: past them, because records below ``seen`` take more work and are exempt from ``max_retrying``.
+        #: If true, records far ahead are already settled, as at the start of a named replay. Only
+        #: ``notice_gaps`` moves ``seen`` past them, because records below ``seen`` take more work and are
+        #: exempt from ``max_retrying``.
         self.has_gaps = False
         #: Records below this offset have been checked for skipping, so the cursor may advance to it.
         self.judged = 0
-        #: The log index of the last rewrite against which the records below ``seen`` were checked.
+        #: The records below ``seen`` have been checked for removal up to the rewrite at this log index.
         self.rewritten_at = 0
         #: Removed records that members still hold. They are skipped if their leases end without an ack.
         self.removed_held: list[int] = []
@@ -78,7 +82,8 @@ class FlowRows(ABC):
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
         self._releases: dict[int, tuple[Holder, int, int]] = {}
-        #: The undecided transactions with leases here, and their offsets that members acked or nacked since.
+        #: These undecided transactions hold leases in this flow. The next field has their offsets that
+        #: members have acked or nacked meanwhile.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()
         self._dying: list[int] = []
@@ -305,7 +310,7 @@ class FlowRows(ABC):
     def window_room(self) -> int:
         """Return how many more records ``max_unacked`` lets the cursor read."""
         cursor, floor = self.cursor, self.window.floor
-        # Counting takes a pass over the bitmap, so it waits until the room seems to be running out.
+        # Counting the settled records scans the bitmap, so count them only when the window seems half full.
         if self._max_ahead > self.max_unacked and 2 * (cursor - max(floor, self._passed)) > self.max_unacked:
             self._passed = self.window.count_below(cursor)
         return max(0, min(max(floor, self._passed) + self.max_unacked, floor + self._max_ahead) - cursor)

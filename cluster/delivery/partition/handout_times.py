@@ -15,10 +15,10 @@ class HandoutTimes:
     __slots__ = ("_marks", "has_long_calls", "last_outcome")
 
     def __init__(self) -> None:
-        #: When the member joined, or a record of it was last settled or has failed.
+        #: This is the time of the member's last ack or failure, or else the time at which it joined.
         self.last_outcome = 0.0
         self.has_long_calls = False
-        #: The first lease of each period, with the time at which its last second began.
+        #: Each mark holds the first lease of a period, and the time at which the period's last second began.
         self._marks: list[tuple[int, float]] = []
 
     def note(self, lease: int, now: float) -> None:

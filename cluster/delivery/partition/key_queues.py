@@ -19,8 +19,8 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
 
-#: A queue longer than this is a deque. Most are short, and a list of one record takes 64 bytes, an empty
-#: deque 760.
+#: A queue longer than this is a deque, and a shorter queue is a list. Most queues are short, and a list of
+#: one record takes 64 bytes, while an empty deque takes 760.
 _SHORT = 64
 
 Queue = list[int] | deque[int]
@@ -32,14 +32,15 @@ class KeyQueues:
     __slots__ = ("queues", "ready", "shared", "waiting")
 
     def __init__(self) -> None:
-        #: The ascending offsets that wait in each queue that is not free, or None if no offset waits.
+        #: This maps each busy queue to its waiting offsets in ascending order, or to None if no offset waits.
         self.queues: dict[int, Queue | None] = {}
         #: The queues whose first record may be delivered.
         self.ready: deque[int] = deque()
         #: Queues whose first record failed and is not leased, with that record's offset.
         self.waiting: dict[int, int] = {}
-        #: Queues with more than one leased record, with the number of extra records. These belong to a run,
-        #: or reconnected members have claimed them because their acks were sent on streams that broke.
+        #: This maps each queue with several leased records to the number of extra records. The extra records
+        #: belong to a key's run, or a reconnected member has claimed them because its acks were lost with its
+        #: stream.
         self.shared: dict[int, int] = {}
 
     def hold(self, queue_id: int) -> None:

@@ -29,7 +29,7 @@ class KeyedFlow(Flow):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.leases = RecordLeases()
         self.key_queues = KeyQueues()
-        #: Records without a key, handed out once and given back without a failure.
+        #: These records have no key, and a member has given them back without a failure.
         self.returned: deque[int] = deque()
         #: These offsets were leased before a seek. Their leases settle nothing, but still hold their keys.
         self._ghosts: set[int] = set()
@@ -134,7 +134,8 @@ class KeyedFlow(Flow):
                 if queue_id or offset not in self._ghosts:
                     self.leases.add(it.holder, offset, it.lease, queue_id)
                 else:
-                    self._ghosts.remove(offset)  # After a seek, a lease stays only to hold a key.
+                    # A lease from before a seek only blocks its key, so a record without a key needs none.
+                    self._ghosts.remove(offset)
             self.unknown_keys.remove(offset)
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
@@ -368,8 +369,8 @@ class KeyedFlow(Flow):
     def _may_hold(self, lease: Lease) -> bool:
         queue_id = lease.queue_id
         queues = self.key_queues.queues
-        # Two claims may share a key: an earlier leader sent the member a run, or sent it the second record
-        # after an ack of the first that never reached the log.
+        # Two claimed records can have the same key. Either an earlier leader sent both as a run, or it sent
+        # the second record after an ack of the first that never reached the log.
         if queue_id in queues and (queue_id not in self._claimed or queues[queue_id] is not None):
             return False
         if queue_id:

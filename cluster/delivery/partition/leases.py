@@ -83,7 +83,8 @@ class Holder:
     pauses: int = 0
     #: The member's stream has ended, or wants no more records.
     gone: bool = False
-    #: If set, this holder is a transaction of that member, and only its outcome ends its leases.
+    #: If set, this holder is a transaction of the given member, and only the transaction's outcome ends its
+    #: leases.
     lender: Holder | None = None
 
     # The scheduler and the flows update the fields below. This one counts the leased records of all flows.
@@ -96,7 +97,7 @@ class Holder:
     alone: bool = False
     #: The member was told to run that suspect alone in its whole process.
     is_isolated: bool = True
-    #: A batch waits for more credits until this time; fetch again then.
+    #: A batch waits for more credits until this time, and then the stream fetches again.
     linger_until: float | None = None
     #: The start times of the leases, which are used to enforce ``max_lease_ms``.
     ages: Ages = field(default_factory=Ages)

@@ -21,7 +21,7 @@ class Load:
     def __init__(self, most: int = 0, at_work: int = 1) -> None:
         self._most = most
         self._at_work = at_work
-        #: (records, bytes) of each delivery, oldest first, and their sums.
+        #: This holds the records and bytes of each delivery, oldest first. The next fields hold their sums.
         self._sent: deque[tuple[int, int]] = deque()
         self._records = 0
         self._bytes = 0

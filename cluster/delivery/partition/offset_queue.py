@@ -11,7 +11,8 @@ class OffsetQueue:
     __slots__ = ("_head", "_runs")
 
     def __init__(self) -> None:
-        #: First and end of each run, alternating; entries before ``_head`` have been removed.
+        #: The first offset and the end of each run alternate in this array. Items before ``_head`` have been
+        #: removed.
         self._runs = array("q")
         self._head = 0
 

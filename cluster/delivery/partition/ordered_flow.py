@@ -30,7 +30,7 @@ class OrderedFlow(Flow):
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.leases = RunLeases()
-        #: While claims are checked: every record below this offset is settled or leased.
+        #: While the leader checks claims, every record below this offset is known to be settled or leased.
         self._held_below = 0
         super().__init__(key, topic, definition)
 
@@ -95,7 +95,8 @@ class OrderedFlow(Flow):
         ):
             self._renounce(holder, 0, offset + 1, _LAST)
             behind = self.leases.take(holder, 0, offset + 1, _LAST)
-            # Records in the member's transactions are undecided, and go first if they are redelivered.
+            # The member's transactions may still fail, and their records must then be delivered before the
+            # later records.
             lent = [it for to in self._transactions if to.lender is holder for it in self.leases.of(to)]
             again = behind + [it for it in lent if it.first >= offset]
             if again:

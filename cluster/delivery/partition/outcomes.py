@@ -12,7 +12,7 @@ from holdfast.errors import LeaseExpiredError
 class Outcome(NamedTuple):
     """Holds the result of a settle."""
 
-    settled: list[Range]  # these are to be proposed
+    settled: list[Range]  # The group must propose these ranges to the log.
     refused: list[Refused]
 
 
@@ -35,8 +35,9 @@ class Run(NamedTuple):
     """Describes consecutive records that may be delivered together."""
 
     first: int
-    stop: int | None  # exclusive; None: up to the end of the log
-    fresh: bool = True  # they are read for the first time: the bounds of the flow count
+    stop: int | None  # This offset is excluded. None means the end of the log.
+    # If true, the records are read for the first time, so the flow's limits apply to them.
+    fresh: bool = True
 
 
 class Single(NamedTuple):

@@ -6,7 +6,8 @@ from collections.abc import Hashable
 from itertools import islice
 from typing import NamedTuple
 
-#: Beyond this many entries, the least recently served one is forgotten, which may allow it one extra burst.
+#: At most this many rates are tracked. Beyond that, the least recently served name is forgotten, and may get
+#: one extra burst.
 MOST_RATED = 100_000
 
 
@@ -26,7 +27,8 @@ class RateHistory:
     """Tracks how much of its rate each tenant, or each group, has used."""
 
     def __init__(self) -> None:
-        #: The time from which each may have a whole burst again. The least recently served comes first.
+        #: This maps each name to the time from which it may have a whole burst again. The least recently
+        #: served name comes first.
         self.due: dict[Hashable, float] = {}
 
     def time_of(self, name: Hashable, rate: Rate, now: float, records: int = 1) -> float:

@@ -10,9 +10,10 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 
-#: Each fetch checks all timed retries, so at most this many are timed beyond the member's concurrency.
+#: The leader measures the time of at most this many retries beyond the member's concurrency, because each
+#: fetch checks all of them.
 _MOST_QUEUED = 128
-#: The measured times fade by this factor with each retry that ends.
+#: The measured times decay by this factor with each retry that ends.
 _FADING = 0.9
 
 
@@ -22,7 +23,8 @@ class RetryShare:
 
     #: The number of retries that the member can run at once.
     calls: int = 1
-    #: The member settles after each call. Other members may wait for more records before they settle any.
+    #: If true, the member settles after each call. Other members may wait for more records before they settle
+    #: any.
     is_handler: bool = False
     #: The member has got no record since it paused, so a single credit means a circuit breaker's trial.
     has_paused: bool = False
@@ -30,7 +32,8 @@ class RetryShare:
     has_left_some: bool = False
     #: The number of records that the member has been sent.
     sent: int = 0
-    #: Maps each retry to the value of ``_ended`` at which it starts, and a test of whether it is still held.
+    #: This maps each retry to the value of ``_ended`` at which its call starts, and to a function that tells
+    #: whether the member still holds it.
     held: dict[tuple[PartitionKey, int], tuple[int, Callable[[], bool]]] = field(default_factory=dict)
     #: The seconds of handler time that retries have used beyond their half share.
     debt: float = 0.0
@@ -72,5 +75,6 @@ class RetryShare:
         """Return how many retries may follow when no first attempt can be sent."""
         if not self.is_handler:
             return credits
-        # The ack of a first attempt may free the next record of its key, which must find a free call.
+        # Keep half of the calls free while first attempts run, because an ack may release the next record of
+        # a key.
         return (self.calls // 2 if in_flight > len(self.held) else self.calls) - len(self.held)

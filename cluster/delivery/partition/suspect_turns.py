@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from holdfast.cluster.delivery.partition.retrying import Retry
 from holdfast.storage.retries import State
 
-#: These bound the seconds for which other records go first. Quicker suspects follow each other at once.
+#: After a slow suspect, other records go first for a time between these bounds, in seconds. Quicker suspects
+#: follow each other at once.
 _MIN_REST, _MAX_REST = 10.0, 600.0
-#: Until a suspect has failed this often, it goes first, so that a series of kills hits few other records.
+#: A suspect goes first until it has failed this often, so that repeated crashes affect few other records.
 _KILLS = 3
 
 
@@ -18,7 +19,8 @@ _KILLS = 3
 class SuspectTurns:
     """Lets other records go first for as long as the last suspects have taken."""
 
-    #: Other records have not yet had priority for the downtime that a suspect may have caused.
+    #: If true, other records have not yet been given priority to make up for the downtime that a suspect may
+    #: have caused.
     is_new: bool = True
     #: When the member was sent its last suspect.
     began: float | None = None

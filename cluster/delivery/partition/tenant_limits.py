@@ -44,7 +44,8 @@ class TenantLimits:
         self._history = RateHistory()
         self._waits: dict[int, dict[Waits, None]] = {}
         self._times: list[tuple[float, int]] = []
-        #: When each tenant's last retry began, and until when its new records have priority over retries.
+        #: This maps each tenant to the start of its last retry, and to the time until which its new records
+        #: go before retries.
         self._retried: dict[int, tuple[float, float | None]] = {}
         self._served = 0.0  # The last record was delivered at this time.
         self.redefine(definition)

@@ -12,7 +12,8 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.offset_queue import OffsetQueue
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 
-#: How many tenants may have records queued in a partition. The cursor reads on when one of them runs empty.
+#: At most this many tenants have records queued in a partition. The cursor continues when a tenant's queue is
+#: empty.
 MOST_TENANTS = 10_000
 
 
@@ -56,9 +57,9 @@ class TenantQueues:
         self.known: dict[int, Tenant] = {}
         self.turns: deque[Tenant] = deque()
         self._limits = limits
-        #: Tenants that get no new records before some of their failed ones are settled.
+        #: These tenants get no new records until some of their failed records are settled.
         self.failing: list[Tenant] = []
-        #: Tenants whose next record waits for a key of theirs, by its queue.
+        #: This maps the id of a busy key queue to the tenant whose next record waits for that key.
         self._behind: dict[int, Tenant] = {}
 
     @property

@@ -28,9 +28,9 @@ class UnstoredAcks:
     """Tracks the queues of one flow whose latest ack is not durable yet."""
 
     def __init__(self) -> None:
-        #: The flow notes here the queues in which the current ack settles records.
+        #: The flow lists here the key queues whose records the current ack settles.
         self.freed: list[int] = []
-        #: A member was refused a queue, and has to be woken when an ack is durable.
+        #: If true, a member waits for one of these queues, and must be woken when an ack is durable.
         self.is_awaited = False
         self._latest: dict[int, FreedQueues] = {}
         self._acks: Counter[Holder | None] = Counter()

@@ -52,11 +52,12 @@ class Charge:
     receipt: Receipt | None = None
     #: The version of the record's retry row when the operation was built.
     before: object = None
-    #: The charge made a dead letter when it was last checked.
+    #: If true, the charge produced a dead letter the last time that an operation was built.
     dead: bool = False
     #: Describes the dead letter for telemetry and the broker's log.
     death: DeadRecord | None = None
-    #: The filter failed on the record. The charge is never undone, because the record would be delivered.
+    #: If true, the filter failed on the record. Such a charge is never undone, because the record would then
+    #: be delivered.
     by_filter: bool = False
     traceback: str = ""
     #: The width of a record that becomes a suspect; see ``group/blame.py``.

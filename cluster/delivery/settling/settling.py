@@ -31,19 +31,23 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import log_pb2
 
-#: Batching ends early at this many chunks of settled records, or charges.
+#: The acks are proposed early once this many chunks of settled records are queued. The next constant does the
+#: same for charges.
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
-#: Acks that no caller awaits are stored once per this many settle delays, because a log entry costs three
-#: brokers as much as delivering a few hundred records. All groups use the same times, and so share the entry.
+#: Acks that no caller waits for are stored once in this many settle delays, because a log entry costs three
+#: brokers as much as delivering a few hundred records. All groups propose at the same times, so they share
+#: the entry.
 SPACING = 10
-#: The acks of fewer records than this wait longer. More would show as lag, and a crash would repeat them.
+#: The acks of fewer than `FEW_RECORDS` records wait for the longer spacing. More unstored acks would show as
+#: lag, and a crash would redeliver their records.
 FEW_RECORDS, LONG_SPACING = 256, 50
 
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
 _FETCH_PAUSE = 0.05
-#: Counts of redeliveries go with the next operation, or get their own after this many seconds.
+#: Counts of redeliveries are stored with the next operation, or in an operation of their own after this many
+#: seconds.
 _COUNTS_DELAY = 0.5
 
 #: This error is stored with a record that is parked because it could not become a dead letter.
@@ -63,7 +67,7 @@ class DeadLetter(NamedTuple):
 #: dead-letter topic is missing, and DamagedRowError if the record cannot be read now.
 MakeLetter = Callable[[Charge], DeadLetter | None]
 
-#: Returns a value that tells one version of a record's retry row from another.
+#: This function returns a value that differs between two versions of a record's retry row.
 RowOf = Callable[[PartitionKey, int], object]
 
 
@@ -395,7 +399,7 @@ class Settling:
                     kept.append(charge)
                     continue
             size = len(charge.traceback.encode() if letter is None else letter.batch)
-            # A letter that is larger than an operation's limit goes alone.
+            # A dead letter that exceeds an operation's size limit gets an operation of its own.
             if size > max(room, 0) and room < self._limits.max_dead_bytes:
                 # Skip the later charges too: their letters would be built and not fit either.
                 kept += self._charges[at:]

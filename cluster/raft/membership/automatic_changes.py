@@ -35,8 +35,8 @@ from holdfast.storage import incarnation
 
 #: The seconds between two checks.
 _INTERVAL = 0.1
-#: The seconds for which a link must last before a new data directory is accepted. Two brokers that were
-#: given the same id by mistake displace each other's links sooner than this.
+#: The leader accepts a new data directory only once the link has lasted this many seconds. If two brokers
+#: have the same id by mistake, they break each other's links sooner than that.
 _SURE_AFTER = 1.0
 #: The wall clock was set back if it falls behind the monotonic clock by more than this many microseconds.
 _SET_BACK_US = 1_000_000
@@ -87,7 +87,8 @@ class AutomaticChanges:
         if old.level < highest and not blocked and (self._has_waited() or self._is_new(highest)):
             wanted = self._in_reach(self.raised(old))
         if wanted is None and old.level > FIRST:
-            # A voter that lost its data may be why the level cannot rise.
+            # Try a change of members instead, because a voter that has lost its data may be keeping the level
+            # from rising.
             wanted = self._in_reach(self._next_step(old, now))
         if wanted is None:
             return
@@ -180,8 +181,9 @@ class AutomaticChanges:
         """Return when the waiting time began, by the wall clock as it is set now."""
         clock = self._core.clock
         latest = clock.wall_us() - int((clock.monotonic() - self._able_known_at) * 1_000_000)
-        # The noted time may come from a clock that was ahead. It is not overwritten, because the clock may
-        # be behind now instead, and its correction would then cut short the time for a rollback.
+        # The stored time may come from a clock that was ahead, so it is capped. It is not overwritten,
+        # because the clock may instead be behind now, and correcting the clock would then shorten the time
+        # for a rollback.
         return latest if self._able_since_us - latest > _SET_BACK_US else self._able_since_us
 
     def _note_ability(self, blocked: list[tuple[str, str]]) -> None:
@@ -271,14 +273,16 @@ class AutomaticChanges:
             and follower.connected
             and not follower.probing
             and follower.hello.directory == member.directory
-            # A learner refuses to vote while its log lists its lost directory, so it needs the newer entry.
+            # A learner refuses to vote while its log still lists its lost directory, so it must have the
+            # newest configuration.
             and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
             and follower.catch_up.round_time(core.clock.monotonic()) < core.settings.election_max
         )
 
     def _with_addresses(self, old: Configuration) -> Configuration | None:
         if self._roster.located != old:
-            # All addresses change in one entry, because a log with some old ones would not count as moved.
+            # Change all addresses in one entry, because a log that still had some old addresses would not
+            # count as moved.
             return self._roster.located
         for member in old.members:
             if member.node_id == self._core.node_id:

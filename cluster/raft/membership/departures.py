@@ -37,7 +37,8 @@ class Departures:
             return self._is_undecided(follower.leaving_at)
         if self._core.commit_index >= self._core.journal.configuration_index:
             return False
-        # A configuration that names another data directory for the broker removes the present directory.
+        # If the configuration names another data directory for the broker, the broker's present directory
+        # counts as removed.
         if follower.member.directory != follower.hello.directory:
             return True
         roster = self._roster
@@ -60,7 +61,8 @@ class Departures:
         core = self._core
         if peer.leaving_at:
             needs_snapshot = core.leading and core.next_index(peer) <= core.journal.base_index
-            # A snapshot that covers the removal replaces that entry, so the broker would never apply it.
+            # A snapshot would replace the entry that removes the broker, so the broker would never apply that
+            # entry.
             return needs_snapshot and peer.leaving_at <= snapshot_index(peer)
         # This node did not see the broker as a member, because the link began after the removal was appended.
         waits = core.leading and self._is_undecided(core.journal.configuration_index)

@@ -51,7 +51,8 @@ class Founding:
         self._rejoin = rejoin
         self._changes = changes
         self._automatic_changes = automatic_changes
-        #: This node leads a log that has to get its first configuration before any operation.
+        #: If true, this node leads a log that needs its first configuration before any operation may be
+        #: appended.
         self.holds_appends = False
         self._has_operations = False
         #: The time until which the leader waits for connected founders to confirm its log.

@@ -20,7 +20,8 @@ from holdfast.v1 import peer_pb2
 
 #: The peer's release does not know the rules of this log.
 OLD_RELEASE = "OLD_RELEASE"
-#: The peer's log goes back to another founding, restore or recovery, so that its indexes mean something else.
+#: The peer's log comes from another founding, restore or recovery, so the same index means another entry
+#: there.
 OTHER_HISTORY = "OTHER_HISTORY"
 #: One of the two brokers belongs to a history that a promotion has ended.
 FENCED = "FENCED"

@@ -32,7 +32,7 @@ class _Request(NamedTuple):
 class _Attempt(NamedTuple):
     term: int
     holds_until: float
-    #: The voter that was told to start an election, or None while the successor catches up.
+    #: This voter was told to start an election. The value is None while the successor catches up.
     successor_id: str | None = None
 
 
@@ -42,7 +42,8 @@ class HandOver:
     def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
         self._roster = roster
-        # A request or attempt is valid only in its term. Term 0 has no leader, so these two are inactive.
+        # A request or an attempt is valid only in its term. Term 0 has no leader, so both initial values are
+        # inactive.
         self._request = _Request(0, 0.0, "")
         self._attempt = _Attempt(0, 0.0)
         #: The ``node_id`` of the request for which the last attempt began.
@@ -115,7 +116,7 @@ class HandOver:
         if not core.leading:
             return None
         if self.holds_appends and self._attempt.successor_id is not None:
-            # A second candidate would split the votes.
+            # Tell no other voter, because a second candidate would split the votes.
             return self._attempt.successor_id
         for voter in self._candidates(node_id):
             if core.match_index(voter) == core.journal.last_index:

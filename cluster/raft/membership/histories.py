@@ -74,8 +74,9 @@ class Histories:
         log = self._core.journal
         if self.shown and hello.history:
             return self.shown != hello.history
-        # A log at feature level 1 has no history id. If it is committed up to the index of the other log's
-        # configuration, the histories differ: otherwise it would contain that configuration too.
+        # A log at feature level 1 has no history id. If that log is committed up to the index of the other
+        # log's configuration, the histories differ, because one history would have that configuration in both
+        # logs.
         if log.history:
             return hello.commit_index >= log.configuration_index
         return bool(hello.history) and 0 < hello.configuration_index <= self.commit_without_id
@@ -158,7 +159,7 @@ class Histories:
             return
         self._checked_with = shown
         # Store the id now. If this directory turns out to be an older copy, it gets a name that no
-        # configuration lists, and the log then no longer yields the id.
+        # configuration lists, and the id could then no longer be derived from the log.
         self._note_source(shown)
         for peer in core.followers.values():
             if peer.connected and self.differs(peer.hello):

@@ -55,7 +55,8 @@ class Moves:
 
     def _are_new(self, logged: dict[str, str]) -> bool:
         named, own = self.named, self._core.node_id
-        # If only some addresses were edited, the others are not new but outdated: those brokers have moved.
+        # If the operator edited only some addresses, the unedited addresses are outdated, because those
+        # brokers have moved.
         former = {} if self._former.get(own) == named[own].peer else self._former
         return all(peer and named[name].peer not in (peer, former.get(name)) for name, peer in logged.items())
 

@@ -14,11 +14,12 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.v1 import peer_pb2
 
-#: A connected process loses its place if it leaves a query unanswered for this many seconds.
+#: A connected process loses its link to a newcomer if it leaves a query unanswered for this many seconds.
 _ANSWER_WITHIN = 5.0
-#: A running broker has a link again this many seconds after the link broke, or after this node started.
+#: A running broker reconnects within this many seconds after its link broke, or after this node started.
 _RECONNECT_WITHIN = 3.0
-#: A copy is reported for this many seconds after its last handshake. Released brokers dial every 4 to 7 s.
+#: A copied broker is reported for this many seconds after its last handshake. Released brokers dial every 4
+#: to 7 s.
 _REPORT_FOR = 15.0
 
 
@@ -29,7 +30,8 @@ class Newcomers:
         self._core = core
         self._roster = roster
         self._started_at = core.clock.monotonic()
-        #: The address and the last handshake of each name's copy. The dict is replaced, and never changed.
+        #: This maps each broker's name to the address and last handshake of its copy. The dict is replaced,
+        #: never changed.
         self._copies: dict[str, tuple[str, float]] = {}
 
     def refused_copies(self) -> tuple[tuple[str, str], ...]:

@@ -120,7 +120,7 @@ class Rejoin:
         #: While this is set, leaders do not count this node's acks.
         self.uncounted = self.joining
         self._answers: dict[str, _Answer] = {}
-        #: The term and the commit index that its leader named after ``uncounted`` ended.
+        #: This holds the term and the commit index that the leader reported after ``uncounted`` ended.
         self._confirmed: tuple[int, int] | None = None
         self._began_at: float | None = None
         self._next_query = 0.0
@@ -205,7 +205,8 @@ class Rejoin:
         if configuration is None:
             return False
         own = configuration.member(core.node_id)
-        # A leader of release 0.3 may promote a learner before its log names it, and then needs its vote.
+        # A leader of release 0.3 may promote a learner before the learner's log lists it, and then needs the
+        # learner's vote.
         return own is None or own.directory == core.directory.name
 
     def forget(self) -> None:

@@ -18,7 +18,7 @@ from holdfast.cluster.raft.state import RaftState
 from holdfast.common.feature_levels import LINK_REPORTS
 from holdfast.errors import RemovedError
 
-#: Names that DNS has cached are current again this many seconds after this node started.
+#: This many seconds after this node started, DNS caches are assumed to have its current address.
 _RESOLVED_WITHIN = 60.0
 
 
@@ -48,8 +48,8 @@ class Roster:
         self.configuration = self.located = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
-        #: The index of a configuration that removes this node. It is applied only after a leader has
-        #: reported its commit index.
+        #: The configuration at this index removes this node. The node applies it only after a leader has
+        #: reported its own commit index.
         self.holds_at = 0
         #: This node was removed, and exits at this applied index unless it was added again.
         self._removed_until = 0

@@ -22,7 +22,8 @@ from holdfast.v1 import log_pb2, peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: If the link to a reportedly promoted standby lasts this many seconds, only a copy of it was promoted.
+#: If a standby is reported as promoted but its link lasts this many seconds, only a copy of that standby was
+#: promoted.
 _COPY_AFTER = 15.0
 #: A running broker reconnects within this many seconds after its link breaks.
 _GONE_AFTER = 3.0
@@ -51,7 +52,7 @@ class Succession:
         self._roster = roster
         self._histories = histories
         self._claim: _Claim | None = None
-        #: The brokers of a lost site that have reported their fence.
+        #: These brokers of a lost site have reported that they are fenced.
         self._confirmed: set[str] = set()
         self.fence = ""
         with core.store.read() as reader:
@@ -139,7 +140,8 @@ class Succession:
                 shared,
                 core.journal.last_index - shared,
             )
-            # The promoted log has other entries of the same index and term, which Raft cannot tell apart.
+            # Delete the unshared entries. The promoted log has other entries with the same indexes and terms,
+            # and Raft cannot tell them apart.
             core.journal.deleteEntriesFrom(shared + 1 - core.journal.base_index)
             self._roster.refresh()
             # Operations that wait for a leader were meant for the former history, so they must expire first.

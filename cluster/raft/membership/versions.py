@@ -27,7 +27,8 @@ from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A refused peer is dialled again and again. What it has said of its leader counts for this many seconds.
+#: A refused peer's report about its leader stays valid for this many seconds. The peer is dialled repeatedly,
+#: which renews the report.
 _LED_FOR = 30.0
 
 
@@ -73,8 +74,8 @@ class Versions:
             core.transport.disconnect(leader.node_id, "it has another version of the log")
             return False
         if {each.term for each in set(ours).difference(theirs)} & {each.term for each in theirs}:
-            # Raft drops an uncommitted tail that conflicts with the leader's log, but cannot see the
-            # conflict where a term was used twice.
+            # Raft drops an uncommitted tail that conflicts with the leader's log. But Raft cannot see a
+            # conflict if two leaders used the same term, so the tail is dropped here.
             logger.warning(
                 "this broker drops its log entries %d to %d, which it does not know as committed: their term "
                 "was used twice, as after a start on old snapshots, and the leader %s has other entries",
