@@ -31,12 +31,13 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: An audit record's size limit, well below the log's. Longer details are left out, or refused for grants.
+#: An audit record has at most this size, which is well below the log's limit. Longer details are omitted,
+#: except that a change of grants is refused.
 _MAX_BYTES = 32 << 10
 _NOTE_S = 5.0
 #: This many log entries are searched for the last timestamp.
 _STAMP_SEARCH = 32
-#: Fields that are secrets or payload.
+#: The audit trail omits these fields, because they hold secrets or payload.
 _LEFT_OUT = frozenset(("secret_hash", "key"))
 
 

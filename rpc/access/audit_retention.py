@@ -19,7 +19,7 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: The key of an audit record is its target.
+#: An audit record's key names the changed resource, so this key marks changes to the audit topic itself.
 _OWN_KEY = f"topic:{AUDIT_TOPIC}".encode()
 
 

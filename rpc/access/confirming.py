@@ -6,10 +6,10 @@ import asyncio
 
 from holdfast.rpc.node.bridge import EngineBridge
 
-#: How long the leader has to answer, seconds.
+#: The leader has this many seconds to answer.
 _TIMEOUT_S = 5.0
-#: Callers who come within this time share a question, so that whoever tries all the time costs the leader
-#: a hundred of them a second at most.
+#: Callers that arrive within this many seconds share one request to the leader. So a caller that keeps
+#: retrying costs the leader at most a hundred requests a second.
 _GATHER_S = 0.01
 
 
@@ -18,7 +18,7 @@ class Confirmation:
 
     def __init__(self, bridge: EngineBridge) -> None:
         self._bridge = bridge
-        #: The question that has not been sent yet.
+        #: New callers join this request, which has not been sent yet.
         self._next: asyncio.Task[None] | None = None
 
     async def wait(self) -> None:

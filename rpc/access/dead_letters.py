@@ -21,7 +21,7 @@ from holdfast.rpc.node.caller import CALLER
 from holdfast.storage import groups
 from holdfast.storage.port import Reader, Store
 
-#: Definitions read in one step; then others run.
+#: The check reads this many definitions in one step, and then lets other tasks run.
 _STEP = 100
 
 
@@ -32,7 +32,7 @@ class LetterAccess:
         self._policy = policy
         self._store = store
         self._topic = topic
-        #: The groups whose letters the call covers; None: all letters.
+        #: The call covers the dead letters of these groups. None means all dead letters.
         self._groups: frozenset[str] | None = None
 
     async def demand(self, action: Literal["consume", "manage"], group: str) -> None:
@@ -51,7 +51,8 @@ class LetterAccess:
         except (PermissionDeniedError, UnauthenticatedError):
             if group or all(self._policy.may(Need(None, "group", name)) for name in found):
                 raise
-            raise refusal(CALLER.get().identity, whole) from None  # The error must name no hidden group.
+            # The error must not name a group that the caller may not see.
+            raise refusal(CALLER.get().identity, whole) from None
         if found and self._policy.refuses:
             self._groups = frozenset(found)
 
@@ -85,7 +86,8 @@ class LetterAccess:
         need = Need("publish", "topic", target)
         enough = [need]
         if planned.route:
-            # The route's owner and the publishers of its source decide anyway what the target gets.
+            # The target's manager and the source's publishers may redrive, because they control what the
+            # target gets anyway.
             enough += Need("manage", "topic", target), Need("publish", "topic", letter.death.topic)
         if any(map(self._policy.may, enough)):
             return None
@@ -95,7 +97,7 @@ class LetterAccess:
         return self._policy.refuse(need)
 
     def _to_read(self, letter: Letter) -> Need:
-        # Whoever may consume the dead-letter topic can replay it, too.
+        # A caller that may consume the dead-letter topic could replay its records anyway.
         whole = Need("consume", "topic", self._topic)
         if self._policy.may(whole):
             return whole

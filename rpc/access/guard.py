@@ -21,11 +21,11 @@ from holdfast.rpc.node.status import abort
 if TYPE_CHECKING:
     Method = grpc.RpcMethodHandler[Any, Any]
     Handler = grpc.GenericRpcHandler[Any, Any]
-else:  # they have types for mypy alone
+else:  # These classes are generic only in the type stubs.
     Method, Handler = grpc.RpcMethodHandler, grpc.GenericRpcHandler
 
 
-#: Answered once, and not at once.
+#: These methods send a single response, but may wait for a long time first.
 _LASTING = frozenset(("/holdfast.v1.EventBus/Receive",))
 
 
@@ -49,7 +49,7 @@ class Guard(Handler):
         self._policy = policy
         self._calls = calls
         self._handlers: list[Handler] = []
-        #: By path, such as /holdfast.v1.EventBus/Publish.
+        #: The keys are paths, such as /holdfast.v1.EventBus/Publish.
         self._methods: dict[str, Method] = {}
 
     def add_generic_rpc_handlers(self, handlers: Iterable[Handler]) -> None:
@@ -79,7 +79,7 @@ class Guard(Handler):
             if isasyncgenfunction(behaviour):
                 guarded = self._stream(path, behaviour)
             elif not iscoroutinefunction(behaviour):
-                return None  # what generated code has for methods that nobody has written
+                return None  # This is the generated placeholder of a method that is not implemented.
             elif kind == "unary_unary" and path not in _LASTING:
                 guarded = self._answer(path, behaviour)
             else:
@@ -96,7 +96,7 @@ class Guard(Handler):
             if check is not None:
                 await check(request, context)
             answer = behaviour(request, context)
-            del request  # see status.abort
+            del request  # `status.abort` explains why the request is freed.
             return await answer
 
         return handle
@@ -110,7 +110,7 @@ class Guard(Handler):
                 if check is not None:
                     await check(request, context)
                 answer = behaviour(request, context)
-                del request  # see status.abort
+                del request  # `status.abort` explains why the request is freed.
                 return await answer
 
         return handle
@@ -124,7 +124,7 @@ class Guard(Handler):
                 if check is not None:
                     await check(request, context)
                 served = behaviour(request, context)
-                del request  # see status.abort
+                del request  # `status.abort` explains why the request is freed.
                 async with aclosing(served) as answers:
                     async for answer in answers:
                         yield answer

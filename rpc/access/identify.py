@@ -18,13 +18,16 @@ from holdfast.rpc.node.certificates import broker_name, broker_names
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.settings import Tls
 
-#: Names the broker that passed a call on. It is not passed on again, for two may disagree about the leader.
+#: This header names the broker that forwarded a call. Such a call is never forwarded again, because two
+#: brokers may disagree about the leader.
 FORWARDED = "holdfast-forwarded-by"
-#: Who called that broker, percent-encoded, how that was proved, and through which port. From brokers only.
+#: These headers name the original caller (percent-encoded), its kind of credentials and its port. They are
+#: accepted only from brokers.
 _CALLER, _KNOWN_BY, _PORT = "holdfast-caller", "holdfast-caller-known-by", "holdfast-caller-port"
 
 _TLS = Caller(port=Port.TLS)
-#: A broker without a common name that asks for itself: for what everybody may know.
+#: This caller is a broker without a common name that calls on its own behalf. It may ask only for public
+#: information.
 _BROKER = Caller(port=Port.CERTIFICATE)
 #: The maximum number of cached identities.
 _CACHE_SIZE = 1_000
@@ -52,7 +55,7 @@ class Identifier:
         self._tls = tls
         self._members = members
         self._tokens = tokens
-        #: By certificate.
+        #: This caches the caller for each certificate.
         self._certified: dict[bytes, Caller] = {}
 
     async def identify(self, context: Context) -> Caller:
@@ -69,7 +72,7 @@ class Identifier:
             if checks is not None and (error := checks.refusal(checks.shown(facts))):
                 raise error
             certificate = next(iter(pem))
-            # First, because a broker's certificate needs no common name.
+            # Check for a broker first, because a broker's certificate needs no common name.
             names = broker_names(certificate)
             whom = self._for_whom(names, context) if names else None
             return whom or self._certified.get(certificate) or self._read(certificate)

@@ -20,9 +20,9 @@ from holdfast.rpc.node.status import end_call
 
 logger = logging.getLogger(__name__)
 
-#: Between looks for tokens and certificates that no longer count.
+#: Open calls are checked for expired or revoked tokens and certificates at this interval.
 _LOOK_S = 0.5
-#: Every so many looks members are held against the definitions of their groups.
+#: Once in this many checks, members' permissions are also checked against their groups' definitions.
 _GROUPS = 10
 
 
@@ -91,14 +91,14 @@ class OpenCalls:
             try:
                 self._look(changed=await self._wait(), defined_anew=look % _GROUPS == 0)
             except HoldfastError as error:
-                # What cannot be read now is read at the next look.
+                # The next check reads the same rows again.
                 logger.warning(
                     "open calls could not be checked: %s; restart this broker if this continues", error
                 )
                 self._changed.set()
                 await asyncio.sleep(_LOOK_S)
             except Exception:
-                # A fault of ours must not let revoked tokens live on.
+                # Keep the loop running after a bug, or calls with revoked tokens would stay open.
                 logger.exception("open calls could not be checked; please report this traceback")
                 self._changed.set()
                 await asyncio.sleep(_LOOK_S)

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Of keys in pairs alone: whoever reads the issuer's public keys could sign with any other.
+#: Only asymmetric algorithms are accepted. With a symmetric one, anyone could sign with the issuer's public
+#: key.
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 #: Issuers change their keys now and then. After this many seconds the cached keys are fetched again.
 _KEEP_S = 3600.0
@@ -34,7 +35,7 @@ _PAUSE_S = 10.0
 _PAUSE_AFTER_FAILURE_S = 2.0
 #: The time limit of one request, and of a caller's wait for a fetch.
 _FETCH_S = 5.0
-#: The maximum number of cached ids of keys that the issuer does not publish.
+#: The broker remembers at most this many key ids that the issuer does not publish.
 _MAX_ABSENT = 1_000
 #: Users may enter any value for these claims. The issuer says in `<claim>_verified` whether it checked it.
 _VERIFIABLE = ("email", "phone_number")
@@ -71,7 +72,7 @@ class Issuer:
         self._fetching: asyncio.Task[None] | None = None
         #: Why the last fetch failed; empty if it succeeded.
         self.failure = ""
-        #: The ids of keys that were still missing after a fetch that was made for them.
+        #: These key ids were still unknown after the keys were fetched for them.
         self._absent: set[str] = set()
         self._warned_unverified = False
 
@@ -161,7 +162,8 @@ class Issuer:
             self._absent.add(kid)
         if kid in self._absent:
             raise UnauthenticatedError(f"the token is signed with a key that {issuer} does not publish")
-        # An issuer may sign with a new key at once, so the last fetch proves nothing about this key.
+        # An issuer may use a new key at once, so the key may be newer than the last fetch. The caller should
+        # retry.
         raise UnavailableError(
             f"the token is signed with a key that {issuer} did not publish a moment ago; this broker asks "
             f"it again within {_PAUSE_S:g} s"
@@ -176,7 +178,7 @@ class Issuer:
         """Start to fetch the keys unless a fetch is in flight or has just ended; tell whether one started."""
         if self._fetching is not None or self._clock.monotonic() < self._next_fetch_at:
             return False
-        # A task of its own, so that no caller's deadline cancels the fetch.
+        # Fetch in a separate task, so that no caller's deadline cancels the fetch.
         self._fetching = asyncio.create_task(self._refresh(), name="holdfast-issuer-keys")
         return True
 
@@ -244,7 +246,7 @@ def _check_address(url: str) -> None:
 def _get(url: str) -> bytes:
     # Firewalls in front of issuers refuse urllib's own User-Agent.
     request = Request(url, headers={"User-Agent": f"holdfast/{version('holdfast')}"})
-    # urllib's timeout is for each read, and does not end an answer that trickles in.
+    # Set an overall deadline, because urllib's timeout applies to each read and would not end a slow answer.
     deadline = time.monotonic() + _FETCH_S
     content = b""
     try:

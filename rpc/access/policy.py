@@ -46,7 +46,7 @@ class Need(NamedTuple):
 ADMINISTER = Need("manage", "cluster", CLUSTER)
 #: No caller has this permission, because only brokers write the audit trail.
 WRITE_TRAIL = Need("publish", "topic", AUDIT_TOPIC)
-#: Only administrators may change or delete the trail, whichever patterns fit its name.
+#: Only administrators may change or delete the audit topic, even if another grant's pattern matches its name.
 _MANAGE_TRAIL = Need("manage", "topic", AUDIT_TOPIC)
 
 
@@ -135,7 +135,8 @@ class Policy:
 
     def may(self, need: Need) -> bool:
         """Tell whether the caller may do something, by what this node knows now."""
-        # Listing calls pass no action, and ``auth.trial`` hides nothing from their results.
+        # A need without an action comes from a call that lists resources. ``auth.trial`` hides nothing from
+        # such lists.
         if not (self.refuses if need.action is None else self.required):
             return need != WRITE_TRAIL
         return self.allows(CALLER.get().identity, need)

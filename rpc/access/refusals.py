@@ -10,9 +10,9 @@ from holdfast.rpc.node.events import CallRefused
 
 logger = logging.getLogger(__name__)
 
-#: Seconds between two lines about the same cause.
+#: The same cause is logged at most once in this many seconds.
 _SILENCE_S = 60.0
-#: Causes that are told apart at a time.
+#: At most this many different causes are tracked at a time.
 _MAX_CAUSES = 100
 _OTHERS = "too many different causes to list"
 #: The reason under which the metric counts calls that only `auth.trial` let through.
@@ -29,7 +29,7 @@ class Refusals:
     def __init__(self, clock: Clock, emit: EventSink | None = None) -> None:
         self._clock = clock
         self._emit = emit
-        #: By verb and cause: when it was said, and how often it has come since.
+        #: This maps (verb, cause) to the time of its last log line, and to the number of refusals since then.
         self._causes: dict[tuple[str, str], tuple[float, int]] = {}
 
     def hear(self, error: HoldfastError, peer: str = "", *, served: bool = False) -> None:

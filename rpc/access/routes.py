@@ -31,5 +31,6 @@ def may_read_sources(policy: Policy, definition: routes_pb2.RouteDefinition) -> 
 
 
 def _to_read(definition: routes_pb2.RouteDefinition) -> list[Need]:
-    # A grant that fits a pattern as if it were a name fits all names that the pattern fits.
+    # Patterns are checked like names: a grant that matches a pattern's text covers every topic that the
+    # pattern matches.
     return [Need("consume", "topic", name) for name in (*definition.topics, *definition.patterns)]

@@ -14,11 +14,13 @@ from holdfast.rpc.access.policy import ADMINISTER, Action, Need
 class Free(Enum):
     """Calls whose request does not decide."""
 
-    #: Health, for load balancers, and status, by which clients find the leader.
+    #: Anyone may call the method. Load balancers need the health check, and clients need the status to find
+    #: the leader.
     EVERYBODY = "everybody"
-    #: Whoever has proved who it is, or has any grant.
+    #: The caller must be authenticated, or have at least one grant.
     KNOWN = "known"
-    #: The service asks, once it knows the names: the hot paths, and what needs the state.
+    #: The service checks the permission itself once it knows the names. This serves hot paths, and checks
+    #: that read the state.
     SERVICE = "service"
 
 

@@ -17,7 +17,7 @@ from holdfast.rpc.node.caller import Caller, Port
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 
-#: Tokens that are kept in mind.
+#: At most this many tokens are cached.
 _MOST = 10_000
 
 
@@ -43,13 +43,13 @@ class TokenBook:
         self._confirmation = Confirmation(bridge)
         self._clock = clock
         self._offline_s = offline_s
-        #: By a hash of what was shown.
+        #: This caches the caller for the hash of each presented token.
         self._callers: dict[bytes, Caller] = {}
         self._issued: dict[bytes, Caller] = {}
         self._seen = -1
-        #: Since when no leader has been known, in seconds of the clock.
+        #: No leader has been known since this monotonic time.
         self._lost_at: float | None = None
-        #: This node has heard of all that was revoked while it was offline.
+        #: If true, this node knows of every token that was revoked while the node was offline.
         self._confirmed = False
         self._unlisten = bridge.listen(self._on_progress)
         self._on_progress(bridge.progress)
@@ -131,7 +131,8 @@ class TokenBook:
             )
         row = self._read(shown.id)
         if row is None:
-            # It may have been made through another broker a moment ago.
+            # The token may have been created through another broker a moment ago, so catch up with the
+            # leader.
             await self._confirmation.wait()
             row = self._read(shown.id)
         if row is None:

@@ -24,16 +24,16 @@ _OPTIONS = (
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.ping_timeout_ms", 15_000),
     ("grpc.use_local_subchannel_pool", 1),
-    # Brokers are inside: a proxy for the internet does not know them.
+    # Brokers reach each other on an internal network, which an HTTP proxy for the internet cannot reach.
     ("grpc.enable_http_proxy", 0),
-    # Another address of the leader's name is found within a second, not within gRPC's thirty.
+    # This makes gRPC find a new address of the leader's name within a second instead of thirty.
     ("grpc.dns_min_time_between_resolutions_ms", 1000),
     # Despite its name this is the timeout of one attempt to connect. gRPC would wait 20 s at a dead address.
     ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.max_reconnect_backoff_ms", 1_000),
 )
-#: How long a broker may take to accept a connection at its port for certificates, and how long it is taken
-#: for one that has none, seconds.
+#: A broker has this many seconds to accept a connection at its port for certificates. If it does not, it is
+#: assumed to have no certificate for the time in the next constant.
 _ACCEPT_S = 1.0
 _PLAIN_S = 10.0
 
@@ -63,7 +63,8 @@ class SecureChannels:
         self._certificates = certificates
         self._name_of = name_of
         self._only = only
-        #: The files that a channel was made with, or until when a plain one may be used.
+        #: This maps each TLS channel to the files that it was made with, and each plain channel to the time
+        #: at which it expires.
         self._made: WeakKeyDictionary[grpc.aio.Channel, Files | float] = WeakKeyDictionary()
 
     async def __call__(self, address: str, via: str = "") -> grpc.aio.Channel:
@@ -83,8 +84,8 @@ class SecureChannels:
         files = self._certificates.current()
         options: tuple[tuple[str, int | str], ...] = _OPTIONS
         name = self._name_of(address)
-        # Certificates from elsewhere may have the broker's name as their common name alone, which counts for
-        # nobody who connects. The host is checked then.
+        # Certificates of other authorities may have the broker's name only as their common name, which TLS
+        # clients ignore. In that case gRPC checks the host's name instead.
         if name is not None and self._certificates.name in dns_names(files.cert):
             options = (*options, ("grpc.ssl_target_name_override", name))
         elif via:

@@ -35,7 +35,7 @@ class LinkedChannels:
         self._secure = secure
         self._topology = topology
         self._host_of = host_of
-        #: What ``_locate`` found when each channel was made.
+        #: This maps each channel to the address that ``_locate`` returned when the channel was made.
         self._made: WeakKeyDictionary[grpc.aio.Channel, str] = WeakKeyDictionary()
 
     async def __call__(self, address: str) -> grpc.aio.Channel:
@@ -59,7 +59,8 @@ class LinkedChannels:
         for member in self._topology.configuration.members:
             if member.client == address and member.peer and (host := self._host_of(member.node_id)):
                 name, port = Address.parse(address)
-                # Two names may stand for separate networks for clients and brokers.
+                # Use the link's address only if clients and brokers use the same name, because two names may
+                # be on separate networks.
                 if name == Address.parse(member.peer).host and name != host:
                     return member, str(Address(host, port))
         return None, ""

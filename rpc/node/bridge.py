@@ -104,7 +104,8 @@ class EngineBridge:
         self._engine: EnginePort | None = None
         self._progress = initial
         self._last: Progress | None = None  # `close` sets this final report.
-        #: The ``_watched_state`` of the engine's last report, and the one that listeners last heard.
+        #: These hold the ``_watched_state`` of the engine's last report, and the last state that listeners
+        #: were notified of.
         self._reported_state: object = None
         self._announced_state: object = None
         self._pending: dict[asyncio.Future[Completed], float] = {}
@@ -198,7 +199,7 @@ class EngineBridge:
             OverloadedError: too many calls wait for the engine.
         """
         engine = self.check_open()
-        # Proposals are bounded by the engine's queue; barriers take no place in it.
+        # The engine's queue limits proposals, but not barriers, so they need their own limit.
         if len(self._pending) >= MAX_PENDING:
             raise OverloadedError(f"{MAX_PENDING} calls wait for the engine; retry")
         future: asyncio.Future[Completed] = self.loop.create_future()
@@ -417,7 +418,8 @@ class EngineBridge:
                 self._audience.touch(touched)
         if progress.groups and self._on_groups is not None:
             self._on_groups(progress.groups)
-        # Listeners get the latest report, so that they never lag behind readers of ``progress``.
+        # Listeners get the latest report, so that they never see an older state than code that reads
+        # ``progress``.
         latest = self._progress
         state = _watched_state(latest)
         if state != self._announced_state:
@@ -431,7 +433,8 @@ class EngineBridge:
             try:
                 listener(progress)
             except Exception as error:  # noqa: BLE001  (reported to the event loop)
-                # Go on to the other listeners: one that missed the end of a term would act as the leader.
+                # Notify the other listeners anyway, because a listener that missed the end of a term would
+                # keep acting as the leader.
                 self.loop.call_exception_handler({"message": "a listener failed", "exception": error})
 
     def _release_visible(self) -> None:

@@ -22,10 +22,11 @@ from holdfast.rpc.settings import Settings, Tls
 
 logger = logging.getLogger("holdfast.rpc.certificates")
 
-#: For so long before a certificate ends the log says so, once a day.
+#: The broker logs a daily warning for this long before its certificate expires.
 _SOON = timedelta(days=14)
 _DAY_S = 24 * 3600.0
-#: Files that are replaced one after the other do not fit for a moment: that is said when it lasts.
+#: Files that are replaced one by one do not match for a moment, so the error is logged only once it has
+#: lasted this long.
 _PATIENCE_S = 10.0
 #: Python's `ssl` module refuses shorter keys on the links between brokers.
 _MIN_RSA_BITS = 2048
@@ -92,13 +93,14 @@ class Certificates:
     def __init__(self, tls: Tls, node_id: str) -> None:
         self._tls = tls
         self._node_id = node_id
-        #: Of this broker in its certificate.
+        #: This is the name by which the certificate identifies this broker.
         self.name = broker_name(tls, node_id)
         self._lock = threading.Lock()
-        #: The files as they were when they were read last.
+        #: These stamps identify the versions of the files that were last read.
         self._read = self._stamps()
         self._files = read(tls, node_id)
-        #: Why the files cannot be used as they are now; since when, and whether it was said.
+        #: This error says why the present files cannot be used. The next fields say since when, and whether
+        #: it was logged.
         self._error: ConfigurationError | None = None
         self._error_since: float | None = None
         self._error_logged = False
@@ -148,7 +150,8 @@ class Certificates:
             now: in seconds of a clock that never goes back; asked from time to time.
         """
         if self._error is not None:
-            # Files that were refused can become usable without a change: a certificate's validity begins.
+            # Read refused files again even if they are unchanged, because a certificate's validity may have
+            # begun.
             with self._lock:
                 self._read = ()
         files = self.current()

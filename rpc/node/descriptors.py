@@ -8,9 +8,11 @@ import resource
 
 logger = logging.getLogger("holdfast.broker")
 
-#: For all but clients: data, links to other brokers, strangers on the peer port, a snapshot.
+#: This many descriptors are kept from clients, for the data, links to other brokers, unknown peers and a
+#: snapshot.
 RESERVE = 80
-#: Enough for all clients; some programs walk through every descriptor that is allowed.
+#: The limit is raised no higher than this. It suffices for all clients, and some programs loop over every
+#: allowed descriptor.
 _ENOUGH = 65_536
 
 
@@ -22,7 +24,7 @@ def raise_limit() -> None:
         return
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    except (OSError, ValueError) as error:  # some systems have a lower bound that no limit names
+    except (OSError, ValueError) as error:  # Some systems allow less than the hard limit that they report.
         logger.debug("the limit of open files stays at %d: %s", soft, error)
 
 

@@ -13,8 +13,9 @@ class TracedPublish(NamedTuple):
     """Records of a publish that belong to one trace, which is sampled, and where they are stored."""
 
     context: TraceContext
-    partition: int | None  # None: they went to several, or none is known
-    offset: int  # of the first one; -1: not stored, or not known
+    # This is None if the records went to several partitions, or if the partition is unknown.
+    partition: int | None
+    offset: int  # This is the first record's offset, or -1 if it was not stored or is unknown.
     records: int
 
 
@@ -22,11 +23,11 @@ class TracedLetter(NamedTuple):
     """Describes a dead letter of a sampled trace that was taken off the list."""
 
     context: TraceContext
-    partition: int  # of the dead-letter topic
+    partition: int  # This is the partition of the dead-letter topic.
     offset: int
     group: str
-    origin: tuple[str, int, int]  # topic, partition and offset at which the group gave it up
-    redrives: int  # before this one
+    origin: tuple[str, int, int]  # This holds the topic, partition and offset at which the record failed.
+    redrives: int  # The record was redriven this many times before.
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +35,7 @@ class SchemaViolated:
     """Reports that a record has violated its topic's schema."""
 
     topic: str
-    outcome: str  # "refused" or "accepted"
+    outcome: str  # This is "refused" or "accepted".
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,9 +46,9 @@ class PublishHandled:
     records: int
     bytes: int
     seconds: float
-    reason: str  # the error's; empty: acknowledged
-    log_index: int  # 0 with an error
-    repeats: int = 0  # records that were stored before under their idempotency keys
+    reason: str  # This is the error's reason, or empty if the publish succeeded.
+    log_index: int  # This is 0 after an error.
+    repeats: int = 0  # This many records had already been stored under their idempotency keys.
     traced: tuple[TracedPublish, ...] = ()
 
 
@@ -56,8 +57,8 @@ class TransactHandled:
     """Reports that a Transact has been answered."""
 
     seconds: float
-    reason: str  # the error's; empty: committed
-    traced: tuple[tuple[str, TracedPublish], ...] = ()  # with their topics
+    reason: str  # This is the error's reason, or empty if the transaction was committed.
+    traced: tuple[tuple[str, TracedPublish], ...] = ()  # Each item has its topic's name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +69,7 @@ class DeadLettersTaken:
     how: Literal["redriven", "discarded"]
     records: int
     traced: tuple[TracedLetter, ...] = ()
-    #: The records that they were made of, each with the group that gave it up.
+    #: This lists the original record of each dead letter, with the group in which it failed.
     origins: tuple[tuple[str, DeadRecord], ...] = field(default=(), compare=False)
 
 
@@ -100,4 +101,4 @@ class PublishShed:
 
     priority: str
     cause: Literal["load", "quota", "backlog"]
-    message: str = field(default="", compare=False)  # of the error that the caller gets
+    message: str = field(default="", compare=False)  # This is the message of the error that the caller gets.

@@ -8,7 +8,7 @@ from contextlib import suppress
 from holdfast.cluster.results import Progress
 from holdfast.rpc.node.bridge import EngineBridge
 
-#: No call waits for longer, in seconds.
+#: A call waits for a leader for at most this many seconds.
 LONGEST_S = 60.0
 
 

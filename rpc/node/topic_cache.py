@@ -17,7 +17,8 @@ from holdfast.storage.port import Reader, Store
 from holdfast.storage.topics import TopicRow
 from holdfast.text.typos import is_typo_of
 
-#: Very short names resemble each other by chance, and very long ones take long to compare.
+#: Only names of these lengths get suggestions. Shorter names resemble each other by chance, and longer names
+#: are slow to compare.
 _SUGGESTED_LENGTHS = range(4, 65)
 
 

@@ -9,7 +9,7 @@ from typing import Protocol, Self
 
 from holdfast.errors import HoldfastError
 
-#: (topic id, partition)
+#: This holds a topic's id and a partition's number.
 PartitionKey = tuple[int, int]
 
 
@@ -99,7 +99,7 @@ class Watch:
         self._keys: set[PartitionKey] = set()
         self._touched: set[PartitionKey] = set()
         self._waiter: asyncio.Future[None] | None = None
-        #: Called for each touched partition, for an owner that calls ``take`` instead of ``wait``.
+        #: This is called for each touched partition. It serves owners that call ``take`` instead of ``wait``.
         self.on_touch: Callable[[], None] | None = None
 
     def add(self, keys: Iterable[PartitionKey]) -> None:

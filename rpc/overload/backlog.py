@@ -27,14 +27,15 @@ from holdfast.storage import topics
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 
-#: Rows that are read at a time (2 ms). Reading takes at most this share of the event loop's time.
+#: One step reads this many rows, in about 2 ms. The next constant is the share of the event loop's time that
+#: reading may take.
 _ROWS = 100
 _SHARE = 0.05
-#: How often it is looked whether a publish that is kept waiting may go on.
+#: A waiting publish checks at this interval whether it may continue.
 _AGAIN_S = 0.25
-#: The longest time for which a transaction that consumes is held.
+#: A transaction that consumes records is delayed for at most this long.
 LONGEST_HOLD_S = 5.0
-#: What nobody publishes to for so long is forgotten.
+#: The guard forgets a topic to which nobody has published for this long.
 _FORGOTTEN_S = 600.0
 
 
@@ -77,9 +78,10 @@ class Backlogs:
         self.clock = clock
         self._room = WaitingRoom(max_calls, max_bytes)
         self._sleep = sleep or self._room.sleep
-        #: Held transactions, by the group that they consume for and the group that they wait for.
+        #: This counts the delayed transactions for each pair of the consuming group and the group that they
+        #: wait for.
         self._waits = Counter[tuple[str, str]]()
-        #: By topic id.
+        #: The keys are topic ids.
         self._watched: dict[int, WatchedTopic] = {}
 
     def close(self) -> None:
@@ -155,12 +157,13 @@ class Backlogs:
             await self._sleep(min(_AGAIN_S, left))
             self._room.check_open()
             with self._store.read() as reader:
-                now = topics.read(reader, topic.id)  # its limits may have been changed because of this
+                # Read the topic again, because an operator may have raised its limits meanwhile.
+                now = topics.read(reader, topic.id)
             again = None if now is None else self.ask(now, exempt)
             if again is None:
                 return
             pressure = again
-        # It has to be stored in what is left of its time.
+        # Pause for at most half of the remaining time, because the transaction still has to be stored.
         left = deadline - self.clock.monotonic()
         await self._sleep(min(pressure.pause_ms / 1_000, max(0.0, left / 2)))
 
@@ -203,7 +206,7 @@ class Backlogs:
             with self._store.read() as reader:
                 done = reading.step(reader, _ROWS)
         except HoldfastError:
-            # A damaged row, which scrubbing has repaired, or the store is closing.
+            # Either a row is damaged, which the scrub will get repaired, or the store is closing.
             reading.found, done = [], True
         now = self.clock.monotonic()
         watched.next_at = now + (now - started) / _SHARE
@@ -211,7 +214,7 @@ class Backlogs:
             watched.reading = None
             watched.take(reading.found, now)
         elif self._watched.get(watched.topic.id) is watched:
-            # Those who were refused may not come back soon, so the reading does not wait for them.
+            # Continue on a timer, because refused producers may not come back soon to trigger the next step.
             asyncio.get_running_loop().call_later(watched.next_at - now, self._read, watched)
 
 

@@ -11,22 +11,26 @@ from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.errors import OverloadedError
 from holdfast.storage.topics import TopicRow
 
-#: The share of a limit from which on producers are asked to pause, and the longest pause, in milliseconds.
+#: Producers are asked to pause once this share of a limit is used. The next constant is the longest pause.
 SLOW_FROM = 0.5
 LONGEST_PAUSE_MS = 1_000
-#: How long a group counts after its last member was seen: consumers that are started anew are back by then.
+#: A group's limit still applies for this long after its last member was seen, which covers a restart of its
+#: consumers.
 ABSENT_S = 60.0
 
-#: A reading is good for so long: while much is used, only for the shorter time.
+#: A reading of the backlog stays valid for these times. The shorter time applies while much of a limit is
+#: used.
 _GOOD_S = 0.1
 _GOOD_WHEN_CLOSE_S = 0.005
-#: Stamps of appends may differ by so much from the time that passes here before that is called a leap.
+#: The leader's clock has jumped if the append times differ by more than this from the time that has passed
+#: here.
 _LEAP_US = 1_000_000
-#: The pace of a group is measured over so long and so many records; over the longest time if they are fewer.
+#: A group's rate is measured over at least this time and this many records. With fewer records, the longest
+#: time applies.
 _RATE_OVER_S = 1.0
 _RATE_OVER_RECORDS = 10
 _RATE_LONGEST_S = 20.0
-#: For how long it is known, and how far it may be off.
+#: A measured rate stays valid for this long. The next constant is its tolerance.
 _RATE_KNOWN_S = 60.0
 _RATE_ERROR = 0.25
 
@@ -134,7 +138,7 @@ class Ages:
     def __init__(self) -> None:
         self._newest_us = 0
         self._read_at = -math.inf
-        #: What the leader's clock said at the last reading, at least and at most.
+        #: These are the lower and the upper bound of the leader's clock at the last reading.
         self._low_us = 0.0
         self._high_us = math.inf
         self._leap_us = 0.0
@@ -142,7 +146,7 @@ class Ages:
 
     def met(self, found: Sequence[Backlog], now: float) -> None:
         """Take note of the newest record of a reading."""
-        # Of a topic that no group reads now, or that could not be read, nothing new is known.
+        # Keep the previous time if no group reads the topic now, or if the topic could not be read.
         newest = max((each.newest_us for each in found), default=0) or self._newest_us
         passed = (now - self._read_at) * 1_000_000
         low, high = (self._low_us + passed if self._newest_us else 0.0), self._high_us + passed
@@ -151,7 +155,7 @@ class Ages:
                 self._leap_us += newest - high
                 self._leap_at_us = newest
             low, high = max(low, newest), min(high, newest + passed)
-            if low > high:  # the leader's clock went faster or slower than this one
+            if low > high:  # The leader's clock has run faster or slower than this node's clock.
                 low, high = newest, newest + passed
         self._newest_us, self._low_us, self._high_us, self._read_at = newest, low, high, now
         if all(not each.oldest_us or each.oldest_us >= self._leap_at_us for each in found):
@@ -188,7 +192,8 @@ class SettleRate:
                 return
             if done and (done / passed >= self._best or now - self._best_at > _RATE_KNOWN_S / 2):
                 self._best, self._best_at = done / passed, now
-        # Else it may have had nothing to do for a while, or its position was moved: measure anew.
+        # Start a new measurement. If there was no result, the group may have been idle, or its position was
+        # moved.
         self._since, self._done, self._waiting = now, backlog.done, backlog.records
 
     def wait_s(self, records: int, now: float) -> float:

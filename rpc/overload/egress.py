@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 logger = logging.getLogger("holdfast.rpc.egress")
 
-#: Messages are not cut below this, in bytes.
+#: A message may always have this many bytes, however little room is left.
 _LEAST = 64 << 10
 _LOOK_S = 1.0
 

@@ -24,17 +24,19 @@ from holdfast.common.priorities import Priority
 from holdfast.errors import OverloadedError, UnavailableError
 from holdfast.rpc.node.events import PublishShed
 
-#: The part of the room that publishes of each priority may fill.
+#: Publishes of each priority may fill this share of the room, which is the capacity that the shedder allows
+#: now.
 SHARES = {Priority.CRITICAL: 1.0, Priority.NORMAL: 0.8, Priority.BULK: 0.4}
 #: Critical publishes keep this share even while large requests of other priorities exceed theirs.
 _KEPT = SHARES[Priority.CRITICAL] - SHARES[Priority.NORMAL]
-#: The smallest room, as a share of the configured limits: 128 calls and 1.5 MiB by default. Below it even a
-#: slow broker refuses nothing, because entries with few operations would make it slower still.
+#: The room never shrinks below this share of the configured limits, which is 128 calls and 1.5 MiB by
+#: default. Less room would give entries with few operations, and make a slow broker even slower.
 LEAST_ROOM = 1 / 32
 #: Only this share of the bytes may be used until the log's speed is measured. A burst of the full limit would
 #: delay all later records, including critical ones.
 UNPROVEN_ROOM = 1 / 4
-#: A line that has not been empty for these seconds is *standing*. In any other line, requests wait this long.
+#: A line that has not been empty for this many seconds is a standing queue, which is a sign of overload. In
+#: any other line, a request may wait this long.
 STANDING_QUEUE_S = 0.1
 
 _SAMPLE_S = 0.02
@@ -44,8 +46,8 @@ _MOST_CUT = 0.5
 _GROWTH = 1.1
 _CAREFUL_GROWTH = 1.01
 _RECOVERY = 2.0
-#: While the room is reduced, the target wait is this share of the threshold for overload. At the threshold
-#: itself, admitted requests would take several times as long as usual.
+#: While the room is reduced, the shedder aims at this share of the wait that counts as overload. At the full
+#: wait, admitted requests would take several times as long as usual.
 _RELIEF = 0.7
 #: The log's highest measured speed decays by this factor at each adjustment.
 _FORGOTTEN = 0.9
@@ -54,7 +56,8 @@ _FORGOTTEN = 0.9
 _BUSY_S = 0.07 / SHARES[Priority.NORMAL]
 #: A broker whose requests wait for less than this part of the allowed time has capacity to spare.
 _IDLE_WAIT_SHARE = 0.25
-#: The bytes in flight are limited to what the log stores in these seconds, or ``UNPROVEN_ROOM`` if more.
+#: The bytes in flight are limited to what the log stores in this many seconds, or to ``UNPROVEN_ROOM`` if
+#: that is more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
 _FIRST_PAUSE_S = 0.1
@@ -90,7 +93,7 @@ class Usage:
 class _Waiter:
     size: int
     own: Usage
-    #: The caller does not understand early refusals, so the request waits until its deadline.
+    #: If true, the caller does not understand early refusals, so the request waits until its deadline.
     patient: bool
     turn: asyncio.Future[None]
 
@@ -113,7 +116,7 @@ class _Line:
         self._patients_turn = False
         #: The time by which the log could have stored all refused requests of this priority.
         self.refused_until = 0.0
-        #: The last time at which the line had no impatient request.
+        #: This is the last time at which no request in the line could be refused early.
         self.since = 0.0
         #: The pause that refused callers are asked for, and the number of recent refusals.
         self.pause_s = _FIRST_PAUSE_S
@@ -248,7 +251,8 @@ class LoadShedder:
         self._lacked = True
         if refuse:
             stands = now - line.since > STANDING_QUEUE_S
-            # Reduced limits alone must not shorten the wait of critical records, and so get them refused.
+            # Reduced room shortens the wait of all but critical records, which must not be refused for that
+            # reason alone.
             stands = stands or (self.room < 1.0 and priority is not Priority.CRITICAL)
             # Room is freed once per turn of the log, so a request with a shorter wait would never get any.
             turn = min(STANDING_QUEUE_S, max(self._max_wait_s, self._waited_s))
@@ -386,7 +390,7 @@ class LoadShedder:
         now = loop.time()
         self._left, self._looked = 0, now
         if self.room < 1.0:
-            # The room catches up on the growth that it missed while the shedder was idle.
+            # Apply the growth that the room has missed while the shedder was idle.
             steps = (now - self._idle_since) / (_SAMPLES * _SAMPLE_S)
             self._resize(self.room * _RECOVERY ** min(steps, 100.0))
         self._timer = loop.call_later(_SAMPLE_S, self._sample, loop, now + _SAMPLE_S)
@@ -422,12 +426,13 @@ class LoadShedder:
         self._was_slow = slow
         room = self.room
         if not slow:
-            # An empty line proves little while refused callers pause, because they will return together.
+            # Grow slowly while refused callers pause, because the line is only empty until they return
+            # together.
             contended = self._lacked or now < self._all_back
             room *= self._growth(waited - queue.flush_s) if contended else _RECOVERY
         elif was_slow and used > LEAST_ROOM:
             # One slow period may be a pause of the disk or the machine, so the room shrinks only after two.
-            # With little in flight, the admitted requests are not the cause, and less room would not help.
+            # If little is in flight, the admitted requests are not the cause, and less room would not help.
             room = min(room, used * max(_MOST_CUT, bound / waited))
         self._resize(room)
         self._lacked = self._waiting > 0

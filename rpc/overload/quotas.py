@@ -31,7 +31,7 @@ BURST_S = 1.0
 _FREE_S = 0.5
 #: One publish is charged at most this many seconds of a quota.
 LONGEST_S = 30.0
-#: At this number of buckets, those without any current use are dropped.
+#: Once there are this many buckets, the unused buckets are dropped.
 _MOST_BUCKETS = 10_000
 _READ_S = 10.0
 _STREAM_PAUSE_MS = 1_000

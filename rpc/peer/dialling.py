@@ -19,7 +19,7 @@ _MAX_SECONDS = 0.5
 _WAIT_SECONDS = 1.0
 #: The next dial waits this long after a refused handshake.
 _REFUSED_SECONDS = 5.0
-#: It waits only this long if the refusal ends as soon as a former process is gone.
+#: The next dial waits only this long if the refusal will end as soon as a former process has exited.
 _IN_USE_SECONDS = 1.0
 
 
@@ -78,7 +78,7 @@ class Peers:
         self._node_id = node_id
         self._configured = dict(configured)
         self._rng = rng
-        #: If true, ``change`` has set the peers, and this broker dials smaller ids too.
+        #: If true, ``change`` has set the peers, and this broker also dials peers with smaller ids.
         self._dynamic = False
         self.known = {name: Peer(host, port) for name, (host, port) in configured.items() if name != node_id}
 

@@ -18,11 +18,12 @@ from holdfast.v1 import errors_pb2, peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Of the links. Brokers of one cluster have the same; what they can do is in their feature level.
+#: All brokers of a cluster use this version of the peer protocol. The feature level covers their differences.
 PROTOCOL_VERSION = 2
-#: The other side does not speak as a broker of this cluster does.
+#: This refusal means that the other side does not behave like a broker of this cluster.
 FOREIGN = "FOREIGN"
-#: The link is in plain text, or the other side's certificate is not that of the broker it says it is.
+#: This refusal means that the link is in plain text, or that the peer's certificate does not match its
+#: claimed id.
 UNPROVEN = "UNPROVEN"
 
 
@@ -47,7 +48,7 @@ class Handshake:
 
     def hello(self, refusal: Refusal | None = None) -> bytes:
         """Return the first frame of a link. With a ``refusal``, it is also the last frame."""
-        # Who has not proven to be a broker of this cluster is not told about this one's data.
+        # A peer that has not proved to be a broker of this cluster learns nothing about this broker's data.
         is_short = self.greeter is None or (refusal is not None and refusal.reason == UNPROVEN)
         hello = peer_pb2.Hello() if is_short or self.greeter is None else self.greeter.hello()
         hello.protocol_version = PROTOCOL_VERSION
@@ -109,7 +110,8 @@ class Handshake:
             return None
         if names is None:
             if has_tls:
-                # It has taken a restart of this broker for a lack of a certificate, and tries again.
+                # The peer mistook a restart of this broker for a missing certificate. It will try again with
+                # TLS.
                 return Refusal(FOREIGN, "both brokers have a certificate, and the link is in plain text")
             if not self.tls.only:
                 return None

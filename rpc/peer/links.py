@@ -149,8 +149,7 @@ class Link:
             except BlockingIOError:
                 pass
             except OSError:
-                # Nothing is dropped here: the selector reports the same error
-                # and ``poll`` ends the link in one place.
+                # Ignore the error here. The selector reports it too, and ``poll`` then closes the link.
                 pass
         for part in parts:
             if sent >= len(part):

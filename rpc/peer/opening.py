@@ -16,9 +16,9 @@ from holdfast.rpc.peer.links import Link, LinkLost, Stage
 from holdfast.rpc.peer.sockets import GONE
 from holdfast.rpc.peer.tls import FIRST_BYTE, RECORD_BYTES, BrokerTls, TlsStream
 
-#: After a step of a handshake the next one waits for so many times as long.
+#: After a step of a TLS handshake, the next step waits this many times as long as that step took.
 _REST = 4.0
-#: But not for longer: what took long was another process that had the processor.
+#: The wait is capped at this time, because a slower step only means that another process had the processor.
 _MAX_REST_SECONDS = 0.05
 
 
@@ -32,9 +32,9 @@ class Opening:
     def __init__(self, tls: BrokerTls | None, clock: Clock) -> None:
         self._tls = tls
         self._clock = clock
-        #: Waiting for a look at the files, by its number.
+        #: These links wait for a check of the certificate files. Each is listed with the number of its check.
         self._looking: deque[tuple[int, Link]] = deque()
-        #: Of those who have called: waiting for their next step.
+        #: These incoming links wait for the next step of their handshakes.
         self._queue: deque[Link] = deque()
         self._rests_until = 0.0
 

@@ -9,7 +9,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 
-Address = tuple[int, tuple[object, ...]]  # (address family, sockaddr)
+Address = tuple[int, tuple[object, ...]]  # This holds an address family and a sockaddr.
 
 
 class Resolver:
@@ -42,7 +42,8 @@ class Resolver:
             waiting = self._answers.get(key)
             found = waiting.popleft() if waiting else None
             if not waiting and key not in self._asked:
-                # With the last address too: should it fail, the next dial need not wait for the answer.
+                # Resolve again when the last address is handed out, so that the next dial need not wait if
+                # that address fails.
                 self._asked.add(key)
                 self._requests.put(key)
                 if self._thread is None:
@@ -64,9 +65,9 @@ class Resolver:
             try:
                 answers = socket.getaddrinfo(*key, type=socket.SOCK_STREAM)
             except OSError:
-                answers = []  # asked again at the next dial
+                answers = []  # The next dial resolves the name again.
             with self._lock:
-                if key in self._asked:  # else the answer is to be forgotten
+                if key in self._asked:  # Otherwise the question was withdrawn, and its answer is dropped.
                     self._asked.discard(key)
                     self._answers[key] = deque((int(family), tuple(at)) for family, _, _, _, at in answers)
             self._on_result()

@@ -8,7 +8,7 @@ import socket
 from holdfast.errors import PortInUseError
 from holdfast.rpc.peer.resolver import Address
 
-#: Errors that say "that process is gone", as opposed to "the network is silent".
+#: These errors mean that the peer's process is gone, as opposed to a silent network.
 GONE = frozenset((errno.ECONNRESET, errno.ECONNREFUSED, errno.EPIPE, errno.ECONNABORTED))
 
 

@@ -45,12 +45,14 @@ from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Releases before 0.7 take 4096 bytes. The rest is for the leaderships, which begin at feature level 7.
+#: A Hello has at most this size. Releases before 0.7 accept 4096 bytes, and the rest is for the leaderships
+#: of feature level 7.
 HELLO_BYTES = 6144
 HANDSHAKE_SECONDS = 5.0
 MAX_PENDING = 32
 _POLL_BYTES = 4 << 20  # This limits one poll's read from a peer, so that other peers do not wait.
-#: If both sides dial, this broker's attempt wins for only this long, because its address may be wrong.
+#: If both sides dial, this broker's attempt has priority for only this long, because it may be dialling a
+#: wrong address.
 _DIALLING_SECONDS = 1.0
 #: A slowly arriving frame is reported as a sign of life at this interval, like a heartbeat.
 _ACTIVE_SECONDS = 0.05
@@ -385,8 +387,8 @@ class TcpTransport:
         with contextlib.suppress(BlockingIOError):
             while len(self._wake_read.recv(64)) == 64:
                 pass
-        # The flag is cleared last. Otherwise a new byte could be drained while the flag stays set, and no
-        # later wake would write one. This poll serves any wake that found the flag set.
+        # Clear the flag only after draining. Otherwise a new byte could be drained while the flag stays set,
+        # and no later ``wake`` would write a byte. This poll serves every ``wake`` that found the flag set.
         self._awake = False
 
     def _serve(self, link: Link, mask: int) -> None:

@@ -20,15 +20,17 @@ from holdfast.rpc.node.certificates import Certificates, Files, PeerCertificate,
 from holdfast.rpc.peer.links import LinkLost
 from holdfast.rpc.settings import Tls
 
-#: A record of TLS has at most this many bytes: whoever asks for so many leaves none of it behind.
+#: A TLS record has at most this many bytes, so a read of this size never leaves part of a record buffered.
 RECORD_BYTES = 1 << 14
-#: The first byte of TLS. Frames of ours begin with their length, which is far below 2²⁴ for a Hello.
+#: TLS begins with this byte. A plain link never does, because it begins with a Hello's length, which is far
+#: below 2²⁴.
 FIRST_BYTE = b"\x16"
-#: Smaller parts are joined: each call of TLS makes a record at least.
+#: Smaller parts are joined, because each write to TLS produces at least one record.
 _JOINED_BYTES = 1 << 15
-#: What one call of TLS is given. The next one begins with the same bytes when the network takes no more.
+#: One write to TLS gets at most this many bytes. If the socket is full, the next write must repeat the same
+#: bytes.
 _CALL_BYTES = 1 << 18
-#: Linux has it.
+#: Only Linux has this option.
 _CORK: int | None = getattr(socket, "TCP_CORK", None)
 
 
@@ -90,7 +92,7 @@ class BrokerTls:
         self._answered = 0
         self._requests: queue.SimpleQueue[int | None] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
-        #: Called on the thread after every look at the files.
+        #: The thread calls this function after every check of the files.
         self.on_answer: Callable[[], None] = lambda: None
 
     @property
@@ -130,22 +132,22 @@ class BrokerTls:
                     self.contexts = self._make()
                     self._read = found
                 except (OSError, ValueError):
-                    # The files are being replaced one by one: the next link looks again.
+                    # The files are being replaced one by one. The next link checks them again.
                     pass
             self._answered = number
             self.on_answer()
 
     def _make(self) -> Contexts:
         client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # Names of brokers are not names of hosts: see ``Handshake``.
+        # A certificate names a broker and not a host, so ``Handshake`` checks the name instead.
         client.check_hostname = False
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        # A resumed session would not look at the certificate again.
+        # Turn off session tickets, because a resumed session would not check the certificate again.
         server.num_tickets = 0
         for context in (client, server):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.verify_mode = ssl.CERT_REQUIRED
-            # An intermediate authority counts without its root, as it does for gRPC.
+            # Trust an intermediate authority even without its root, as gRPC does.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.load_verify_locations(self._settings.ca)
             context.load_cert_chain(self._settings.cert, self._settings.key, password=_no_password)
@@ -153,7 +155,7 @@ class BrokerTls:
 
 
 def _no_password() -> str:
-    # Without it OpenSSL asks on the terminal.
+    # Without this callback, OpenSSL would ask for the password on the terminal.
     raise ValueError("the key is encrypted")
 
 
@@ -168,9 +170,10 @@ class TlsStream:
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, is_server: bool) -> None:
         self._sock = context.wrap_socket(sock, server_side=is_server, do_handshake_on_connect=False)
-        #: What the network did not take: TLS has begun to encrypt it, and has to be given it again.
+        #: The socket did not accept these bytes. TLS has begun to encrypt them, so the next write must repeat
+        #: them.
         self._begun: bytes | memoryview | None = None
-        #: What went wrong first: TLS only complains of what is tried after that.
+        #: This keeps the first error, because TLS reports only follow-up errors afterwards.
         self._error: OSError | None = None
         #: The other side's certificate, once the handshake is complete.
         self.certificate: PeerCertificate | None = None
@@ -205,14 +208,15 @@ class TlsStream:
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
             raise BlockingIOError from None
         except ssl.SSLError as error:
-            # The other side looks at this one's certificate when the handshake is over for this one.
+            # The peer checks this broker's certificate only after the handshake has ended here, so its
+            # refusal arrives on a read.
             raise _fault(error) from error
 
     def sendmsg(self, parts: Sequence[bytes | memoryview]) -> int:
         if self._error is not None:
             raise self._error
         if self._begun is None and _CORK is not None and max(map(len, parts)) > RECORD_BYTES:
-            # Each record is a call of its own to the system: together they make fewer packets.
+            # Each TLS record takes its own system call. Corking the socket lets the records share packets.
             self._sock.setsockopt(socket.IPPROTO_TCP, _CORK, 1)
             try:
                 return self._send(_chunks(parts))
@@ -286,7 +290,7 @@ _EXPIRED = "it has expired, or an authority above it has"
 _NOT_VALID_YET = "it is not valid yet, or the clock of this machine is wrong"
 _FOREIGN = "it was issued by none of the authorities in tls.ca"
 _PURPOSE = "its extended key usage has to have both serverAuth and clientAuth"
-#: What is wrong with the other side's certificate, by OpenSSL's X509_V_ERR codes.
+#: This maps OpenSSL's X509_V_ERR codes to the fault in the peer's certificate.
 _VERDICTS = {
     9: _NOT_VALID_YET,
     10: _EXPIRED,
@@ -296,7 +300,7 @@ _VERDICTS = {
     21: _FOREIGN,
     26: _PURPOSE,
 }
-#: What the other side finds wrong with this one's, by the alert that it sends.
+#: This maps the TLS alerts of a peer to the fault that the peer has found in this broker's certificate.
 _ALERTS = {
     "bad certificate": "it is not valid",
     "certificate expired": _EXPIRED,

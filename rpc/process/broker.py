@@ -70,7 +70,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: How long a stopping broker waits: for publishes in flight, for streams to end, for the engine.
+#: A stopping broker waits this long for publishes in flight. The next constants are its waits for streams and
+#: for the engine.
 _DRAIN_S = 5.0
 _STREAMS_S = 1.0
 _ENGINE_S = 10.0
@@ -147,7 +148,7 @@ class Broker:
     def peer_address(self) -> str | None:
         """Return the host:port for other brokers, or None for a single node."""
         if self._peer_address is None and self._transport is not None and not self._stopped:
-            # The port of a node that began alone is opened with the first peer.
+            # A node that began alone opens its peer port only when it gets its first peer.
             found = self._transport.address
             self._peer_address = None if found is None else Address(*found)
         return None if self._peer_address is None else str(self._peer_address)
@@ -417,7 +418,8 @@ class Broker:
         self._services = services = NodeServices(node)
         self._health = HealthReporter(bridge, engine.status, ("holdfast.v1.EventBus", "holdfast.v1.Groups"))
         if self._telemetry is not None:
-            # Imported here: OpenTelemetry takes longer to import than all the rest.
+            # Import only when needed, because OpenTelemetry takes longer to import than the rest of the
+            # broker.
             from holdfast.rpc.telemetry.lag_gauges import LagGauges  # noqa: PLC0415
             from holdfast.rpc.telemetry.source import GaugeSource, missing  # noqa: PLC0415
 
@@ -467,7 +469,8 @@ class Broker:
         self._scrubbing = Scrubbing(store, bridge, self._clock, rate=rate, emit=events)
         self._scrubbing.start()
         await server.start()
-        # This comes last, because programs expect the process's first line to say that it serves.
+        # Start this log last, because programs expect the process's first line to say that the broker is
+        # serving.
         state_log.start()
 
     def _readings(self, services: NodeServices) -> Iterator[Reading]:
@@ -538,7 +541,7 @@ class Broker:
         settings = self.settings
         if not settings.telemetry.enabled:
             return None
-        # Imported here: OpenTelemetry takes longer to import than all the rest.
+        # Import only when needed, because OpenTelemetry takes longer to import than the rest of the broker.
         from holdfast.rpc.telemetry import export  # noqa: PLC0415
 
         self._telemetry = export.start(

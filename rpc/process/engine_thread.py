@@ -83,7 +83,7 @@ class EngineThread:
         """Stop and join the thread; False when it does not end within ``timeout`` seconds."""
         self._stopping.set()
         if self._engine is not None:
-            # It may close its links between being told and being woken.
+            # The engine may close its links after it sees the request to stop and before the wake-up is sent.
             with contextlib.suppress(OSError):
                 self._engine.stop()
         if not self.thread.ident:

@@ -22,11 +22,13 @@ def must_wait(settings: Settings, store: Store) -> bool:
     with store.read() as reader:
         if journal.is_blank(reader):
             return settings.join_only
-        # An empty broker learns a term from any peer, for example from the site that has replaced its own.
+        # A known term does not prove membership, because an empty broker learns a term from any peer, even
+        # from a site that has replaced its own.
         has_entries = journal.read_meta(reader).last_index > journal.FIRST_BASE_INDEX
         if settings.join_only and not has_entries and membership.read(reader) is not Membership.JOINED:
             return True
-        # A broker that restarts early in its first copy must not take `members` for the founders of that log.
+        # If a broker restarts early in its first copy of the log, it must not assume that `members` founded
+        # that log.
         is_copying = configuration.read_founders(reader) == () and not configuration.read_notes(reader)
         return is_copying and bool(settings.members)
 
@@ -52,7 +54,8 @@ def check_start(settings: Settings, store: Store) -> None:
     if not named and not settings.join:
         named = {settings.node_id}
     if founders is None and not notes:
-        # The first release stored no members. But a broker that is alone has always voted for itself.
+        # The first release stored no members. A broker that ran alone has always voted for itself, so any
+        # other vote proves that it had peers.
         if not settings.members and not blank and voted_for != settings.node_id:
             raise _lacks_members(settings, {settings.node_id, voted_for or "others"})
         if blank or not settings.join:
@@ -60,7 +63,7 @@ def check_start(settings: Settings, store: Store) -> None:
             store.commit()
         return
     if blank and not founders and not notes and settings.members:
-        # It waited to be added, and never was: it is as good as new.
+        # This broker waited to be added but never was, so it may found a cluster like a new broker.
         configuration.write_founders(store.writer(), named)
         store.commit()
         return

@@ -13,18 +13,19 @@ import math
 import sys
 from collections.abc import Callable
 
-#: Young objects are collected at so many, and after so many seconds: the count is of those made less those
-#: freed, and stays low while open streams replace theirs.
+#: Young objects are collected at this count, and also after a fixed time. The count is allocations minus
+#: deallocations, so it stays low while open streams keep replacing their objects.
 _YOUNG = 20_000
 _YOUNG_S = 0.5
 _NEVER = (1 << 31) - 1
-#: All objects are collected when there are so many times as many as the last time, and after so many seconds.
+#: A full collection runs when the memory blocks have grown by this factor, and also after a fixed time.
 _GROWTH = 1.5
 _FULL_S = 300.0
-#: Seconds asked for each block of memory: several times what a slow machine needs.
+#: The broker announces a pause of this many seconds per memory block, which is several times what a slow
+#: machine needs.
 _BLOCK_S = 2e-6
 
-#: Runs work that stops the process for up to so many seconds; see ``Engine.stand_still``.
+#: This function runs work that stops the process for at most the given seconds; see ``Engine.stand_still``.
 StandStill = Callable[[Callable[[], None], float], None]
 
 
@@ -50,7 +51,7 @@ class Collector:
         blocks = self._blocks()
         if blocks > self._kept * _GROWTH or now >= self._due:
             self._kept, self._due = blocks, now + _FULL_S
-            # With PYTHONMALLOC=malloc no blocks are counted: ask for all the time there is.
+            # With PYTHONMALLOC=malloc, Python counts no blocks, so announce the longest possible pause.
             seconds = max(0, blocks - self._frozen) * _BLOCK_S if blocks else math.inf
             self._stand_still(self._collect_all, seconds)
 
@@ -61,7 +62,7 @@ class Collector:
 
 def take_over(stand_still: StandStill) -> asyncio.Task[None]:
     """Take over this process's garbage collection for good, and return the task that collects."""
-    # What a broker is made of stays, and need not be looked at again.
+    # The objects that exist at the start live as long as the broker, so later collections can skip them.
     gc.collect()
     gc.freeze()
     gc.set_threshold(_YOUNG, 1, _NEVER)

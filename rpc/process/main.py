@@ -25,11 +25,11 @@ logger = logging.getLogger("holdfast.broker")
 
 #: After a failed engine or a second signal, the process ends by force after this long.
 _LAST_RESORT_S = 10.0
-#: Engine and event loop take the interpreter from each other after so long. With 0.2 ms they switch so often
-#: that a busy broker stores a fifth fewer small publishes; with Python's 5 ms a publish beside readers of
-#: decoded records takes half as long again.
+#: The engine's thread and the event loop switch the GIL at this interval. At 0.2 ms, a busy broker stores a
+#: fifth fewer small publishes. At Python's default of 5 ms, a publish takes 1.5 times as long while clients
+#: read decoded records.
 SWITCH_INTERVAL_S = 0.001
-#: How often free memory and open files are looked at.
+#: The broker checks its free memory and open files at this interval.
 _TIDY_S = 2.0
 
 
@@ -90,7 +90,8 @@ async def _main(settings: Settings) -> bool:
     broker.start_watchdog()
     if not ended.done():
         _announce(broker)
-        # This needs no leader, because the first broker of a cluster would wait for the others.
+        # Report readiness without a leader, or the start of a cluster's first broker would wait for the other
+        # brokers.
         systemd.notify("READY=1")
     tidier = asyncio.create_task(_tidy())
     failure = await ended
@@ -98,7 +99,7 @@ async def _main(settings: Settings) -> bool:
     tidier.cancel()
     collector.cancel()
     if failure is not None:
-        # The disk that failed may also block the way out.
+        # Exit by force after a while, because a failed disk may also block an orderly stop.
         last_resort = threading.Timer(_LAST_RESORT_S, os._exit, (1,))
         last_resort.daemon = True
         last_resort.start()

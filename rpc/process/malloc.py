@@ -16,20 +16,20 @@ import logging
 
 logger = logging.getLogger("holdfast.rpc.malloc")
 
-# From glibc's malloc.h.
+# These constants come from glibc's malloc.h.
 _M_TRIM_THRESHOLD = -1
 _M_TOP_PAD = -2
 _M_MMAP_THRESHOLD = -3
 _M_ARENA_MAX = -8
 
-#: Free memory at the top of the heap that is kept, in bytes.
+#: malloc keeps this many free bytes at the top of the heap.
 KEEP_BYTES = 32 << 20
-#: All threads share one heap. Otherwise each thread's heap keeps its peak, and memory rises as work moves
-#: between threads. The interpreter's lock already lets few threads allocate at once.
+#: All threads share one heap. Otherwise each thread's heap would stay at its peak size, and memory would grow
+#: as work moves between threads. Sharing costs little, because the GIL lets few threads allocate at once.
 _ARENAS = 1
-#: Larger blocks still come straight from the kernel and go back to it.
+#: Blocks above this size come straight from the kernel, and go back to it when they are freed.
 MMAP_BYTES = 16 << 20
-#: More free memory than this anywhere in the heap is given back.
+#: If the heap has more free memory than this, the broker returns it to the kernel.
 EXCESS_BYTES = 96 << 20
 
 
@@ -59,7 +59,7 @@ def give_back(excess_bytes: int = EXCESS_BYTES) -> bool:
     Takes some milliseconds when there is much; callable from any thread.
     """
     library = ctypes.CDLL(None)
-    info = getattr(library, "mallinfo2", None)  # glibc 2.33
+    info = getattr(library, "mallinfo2", None)  # This function exists from glibc 2.33 on.
     trim = getattr(library, "malloc_trim", None)
     if info is None or trim is None:
         return False

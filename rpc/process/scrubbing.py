@@ -16,8 +16,8 @@ logger = logging.getLogger("holdfast.rpc.scrubbing")
 
 #: The scrub pauses this long after a failed step.
 _PAUSE_S = 10.0
-#: A pass begins at most this often, because a small store would keep an idle broker busy. After a pass that
-#: found damage, the next begins sooner, because one pass may not get all rows repaired.
+#: A pass begins at most this often, or a small store would keep an idle broker busy. After damage was found,
+#: the next pass begins sooner, because one pass may not get all rows repaired.
 _PASS_S, _DAMAGED_PASS_S = 60.0, 1.0
 #: Passes that found nothing are logged no more often than this.
 _QUIET_S = 3600.0

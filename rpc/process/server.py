@@ -23,16 +23,16 @@ from holdfast.rpc.settings import Limits
 
 MAX_MESSAGE_BYTES = 64 << 20
 
-#: No compression among them: batches are compressed by their producers. The sizes of chunks, frames and write
-#: buffers and zerocopy are left at gRPC's defaults: changing them gains nothing.
+#: The server does not compress, because producers compress their batches. The sizes of chunks, frames and
+#: write buffers and zerocopy keep gRPC's defaults, because changing them gains nothing.
 OPTIONS: tuple[tuple[str, int], ...] = (
-    # On by default in gRPC: a second broker on the same port would start silently.
+    # gRPC turns this on by default, which would let a second broker start on the same port without an error.
     ("grpc.so_reuseport", 0),
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
-    # A dead or frozen peer is noticed within 20 s, whichever ping it leaves unanswered: while one of
-    # gRPC's own is on its way, which by default has a minute, it sends no other. Pings of clients
-    # every 5 s are welcome, where the default would answer them with GOAWAY.
+    # These options detect a dead or frozen peer within 20 s. gRPC's own pings need the short timeout too,
+    # because gRPC sends no keepalive while one of them is unanswered. Clients may ping every 5 s, which gRPC
+    # would by default answer with GOAWAY.
     ("grpc.keepalive_time_ms", 15_000),
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.ping_timeout_ms", 15_000),
@@ -41,23 +41,24 @@ OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.max_concurrent_streams", 4096),
-    # For TLS and the first frames of HTTP/2 together. Who connects and says nothing is gone after that, by
-    # default after two minutes.
+    # A client gets this long for TLS and the first HTTP/2 frames. By default, a silent connection would stay
+    # for two minutes.
     ("grpc.server_handshake_timeout_ms", 10_000),
-    # Without a call, by default for ever. Clients of gRPC leave by themselves after half an hour.
+    # Close a connection after an hour without calls. gRPC's own clients disconnect after half an hour anyway.
     ("grpc.max_connection_idle_ms", 3_600_000),
-    # Statistics for a debugging service that nobody serves here: a few percent of a bare round trip.
+    # The broker does not serve channelz, whose statistics cost a few percent of a bare round trip.
     ("grpc.enable_channelz", 0),
 )
 
-#: What a broker with too much to do answers all the same. Members send acks and heartbeats over open streams.
+#: An overloaded broker still answers these methods. Members need none, because their acks and heartbeats use
+#: open streams.
 URGENT = (
     "/holdfast.v1.Cluster/GetStatus",
     "/holdfast.v1.EventBus/Settle",
     "/holdfast.v1.EventBus/Transact",
     "/holdfast.v1.EventBus/TransactMany",
     "/grpc.health.v1.Health/Check",
-    # What clients need to go on at a new leader.
+    # Clients need these methods to continue at a new leader.
     "/holdfast.v1.Topics/GetTopic",
     "/holdfast.v1.EventBus/PublishStream",
     "/holdfast.v1.EventBus/Subscribe",
@@ -73,8 +74,8 @@ def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1)
         ports: that will be opened.
     """
     quiet_grpc()
-    # Accepted and closed at once: a client tries another broker, and this one can still open its files.
-    # gRPC counts for each port by itself.
+    # gRPC closes further connections at once, so a client tries another broker and this broker can still open
+    # its files. The limit applies to each port separately.
     most = ("grpc.max_allowed_incoming_connections", descriptors.most_connections(ports))
     window = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", read_ahead_bytes))
     return call_intake.server((*OPTIONS, most, *window))
@@ -95,7 +96,7 @@ def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Iterabl
         method = next((each for each in found if each is not None), None)
         if method is not None:
             _, service, name = path.split("/")
-            # The stubs do not know it yet.
+            # gRPC's type stubs lack this method.
             server.add_registered_method_handlers(service, {name: method})  # type: ignore[attr-defined]
 
 
@@ -149,11 +150,11 @@ def _credentials(certificates: Certificates, *, ask: bool) -> grpc.ServerCredent
         nonlocal seen
         files = certificates.current()
         if files is seen:
-            return None  # gRPC goes on with what it has
+            return None  # gRPC keeps its present certificates.
         seen = files
         return _configuration(files)
 
-    # The stubs do not know that None is an answer.
+    # gRPC's type stubs do not allow the callback to return None.
     return grpc.dynamic_ssl_server_credentials(_configuration(seen), renewed, ask)  # type: ignore[arg-type]
 
 

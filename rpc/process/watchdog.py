@@ -47,8 +47,9 @@ class WatchedThread:
             self._answered, self.silent_s = False, 0.0
             self.ping(self._answer)
         else:
-            # A late check means that the whole process was paused, so one check adds one interval at most.
-            # The kernel reports a wait for a processor when the wait ends, so a check can also subtract.
+            # A late check means that the whole process was paused, so one check adds at most one interval. A
+            # check can also subtract time, because the kernel reports a wait for a processor only when that
+            # wait ends.
             self.silent_s = max(0.0, self.silent_s + min(INTERVAL_S, elapsed_s - (self._starved_s - before)))
 
     def stack(self) -> str:
@@ -142,8 +143,9 @@ class Watchdog:
         checked = time.monotonic()
         try:
             while True:
-                # Native code that keeps the interpreter's lock stops this thread too. The timer then expires,
-                # and faulthandler prints the stacks. It counts processor time, so a pause cannot set it off.
+                # Native code that holds the GIL blocks this thread too. The timer then expires, and
+                # faulthandler prints the stacks. The timer counts processor time, so a paused process does
+                # not trigger it.
                 signal.setitimer(signal.ITIMER_VIRTUAL, self._stuck_s + INTERVAL_S)
                 if self._stopping.wait(INTERVAL_S):
                     return

@@ -23,18 +23,18 @@ def engine_settings(settings: Settings) -> EngineSettings:
         auto_found=settings.auto_found,
         max_level=LATEST,
         upgrade_wait=settings.upgrade.wait_ms / 1000,
-        # The largest request plus its description.
+        # An operation may hold the largest request, plus room for its metadata.
         max_op_bytes=settings.limits.max_request_bytes + MIB,
         max_proposal_bytes=settings.limits.max_queued_bytes,
         storage_reserve=reserve,
         follower_reserve=reserve // 2,
-        # Log that the state needs no more must not fill a small quota by itself.
+        # Applied log entries that are only kept for followers must not fill a small quota.
         keep_entries=min(_DEFAULTS.keep_entries, max(8, settings.quota_bytes // (8 * MIB))),
         keep_entries_for_laggards=min(
             _DEFAULTS.keep_entries_for_laggards, max(64, settings.quota_bytes // (512 * KIB))
         ),
-        # An entry may be a megabyte: without these a follower that stays away would fill the quota
-        # of the others, and a minority would stop publishing.
+        # An entry may have a megabyte. Without limits in bytes, an absent follower would fill the other
+        # brokers' quota, and so a minority could stop publishing.
         keep_bytes=min(_DEFAULTS.keep_bytes, settings.quota_bytes // 8),
         keep_bytes_for_laggards=min(_DEFAULTS.keep_bytes_for_laggards, settings.quota_bytes // 4),
     )

@@ -28,13 +28,14 @@ logger = logging.getLogger(__name__)
 _T = TypeVar("_T")
 Rows = Sequence[IndexRow]
 
-#: The fetches that run at once. Prefetches leave some of them to the readers that wait.
+#: At most this many fetches run at once. Prefetches may use only the second number, which leaves some for
+#: waiting readers.
 MAX_FETCHES, _MAX_PREFETCHES = 32, 24
 #: The cache keeps this many chunks whatever their size, because one step of a reader may need several.
 MIN_CHUNKS = 4
 #: Each chunk that a reader passes in order lets the cache read this many more chunks ahead.
 _AHEAD_STEP = 8
-#: The memory that a batch and a chunk take beside their bytes.
+#: A cached batch and a cached chunk take this much memory in addition to their bytes.
 _ROW_OVERHEAD, _CHUNK_OVERHEAD = 600, 1_000
 FETCH_TIMEOUT_S = 30.0
 #: A chunk that could not be fetched is tried again after this time.
@@ -77,17 +78,19 @@ class ChunkCache:
         self._store, self._load, self._catch_up = store, load, catch_up
         self._loop = loop
         self._entries: OrderedDict[ChunkRow, _Entry] = OrderedDict()
-        #: The chunks that the running call of ``read`` holds, although they may have been evicted.
+        #: The running call of ``read`` holds these chunks, even if the cache has evicted them.
         self._held: dict[ChunkRow, Rows] = {}
         self._fetches: dict[ChunkRow, asyncio.Task[Rows | HoldfastError]] = {}
         self._permits = asyncio.Semaphore(MAX_FETCHES)
         self._failures: dict[ChunkRow, HoldfastError] = {}
-        #: The readers that wait for each topic, in order, so that a simulation can be repeated.
+        #: This holds the waiting readers of each topic. A dict keeps their order, so that a simulation can be
+        #: repeated.
         self._waiting: dict[int, dict[Callable[[], None], None]] = {}
-        #: When each prefetch began whose chunk has not been read yet.
+        #: This maps each prefetched chunk that has not been read yet to the time at which its prefetch began.
         self._unread: dict[ChunkRow, float] = {}
         self._unread_bytes = 0
-        #: By topic, partition and offset: how many chunks were read in order up to that offset.
+        #: This maps (topic, partition, offset) to the number of chunks that were read in order up to that
+        #: offset.
         self._streaks: dict[tuple[int, int, int], int] = {}
         #: The chunks that were evicted since the last sweep, and how many of them were fetched again.
         self._evicted: set[ChunkRow] = set()
@@ -153,7 +156,8 @@ class ChunkCache:
                 chunk = miss.chunk
             finally:
                 self._held = {}
-            # A chunk that was missed twice is held to the end, so a read ends however small the cache is.
+            # Hold a chunk that was missed twice until the read ends, so that the read finishes however small
+            # the cache is.
             held = {each: rows for each, rows in held.items() if misses[each] > 1}
             misses[chunk] = misses.get(chunk, 0) + 1
             if chunk in self._failures:
@@ -245,7 +249,7 @@ class ChunkCache:
             logger.warning("archived records cannot be read: %s", cause)
         metadata = {**cause.metadata, "archived_offset": str(chunk.base_offset)}
         kind = StorageError if isinstance(cause, StorageError) else UnavailableError
-        # Only administrators may see the archive's location, so a reader gets no cause with a path or URL.
+        # Only administrators may see the archive's location, so hide any cause that contains a path or a URL.
         message = _UNAVAILABLE if kind.retriable and "/" in cause.message else cause.message
         self._failures[chunk] = error = kind(
             message, metadata=metadata, retry_after_ms=_CLIENT_RETRY_MS if kind.retriable else 0

@@ -199,7 +199,8 @@ class GroupHost:
         try:
             await self._bridge.wait_applied(index, self._settings.call_timeout)
         except HoldfastError as error:
-            # A later answer repeats this wait. Without one the rows stay unread, so the operator is warned.
+            # The log's next answer repeats this wait. If no answer comes, the rows stay unread, so warn the
+            # operator.
             logger.warning(
                 "the rows of a group cannot be read yet: %s; check the disk if this continues", error
             )

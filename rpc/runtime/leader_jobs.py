@@ -27,7 +27,7 @@ class Job:
 
     #: The job's name in log lines.
     name = ""
-    #: The job only cleans up: it runs at the interval, and at no other time.
+    #: If true, the job only cleans up, and runs only at the maintenance interval.
     periodic = False
     #: The job also runs on nodes that do not lead.
     everywhere = False

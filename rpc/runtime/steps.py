@@ -28,7 +28,7 @@ from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: The seconds that each wait of a step may take: for a repair, for the guards, for the log, for the store.
+#: Each wait of a step may take this many seconds, whether for a repair, the guards, the log or the store.
 STEP_TIMEOUT_S = 10.0
 #: After this many refusals in a row, a job warns and pauses the work.
 MAX_REFUSALS = 16

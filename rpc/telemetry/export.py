@@ -34,10 +34,12 @@ logger = logging.getLogger(__name__)
 
 #: How long a stop waits for the collector to take the last metrics and spans.
 _FLUSH_S = 2.0
-#: Collectors drop a request of more than 4 MiB. With the longest names a point has less than 1 KiB.
+#: A request holds at most this many points, because collectors drop requests above 4 MiB. Even with the
+#: longest names, a point takes less than 1 KiB.
 _POINTS_PER_REQUEST = 4_000
 
-#: Seconds between two checks for deleted topics and groups. The second check removes their series.
+#: The exporter checks for deleted topics and groups at this interval. It removes their series at the second
+#: check.
 _SWEEP_S = 60.0
 
 
@@ -152,7 +154,8 @@ class Telemetry:
         """Flush and stop, within seconds; export errors are logged by the exporters."""
         if self._page is not None:
             self._page.close()
-        # The exporters try for ten seconds each. In OpenTelemetry 1.32, even their shutdown waits for that.
+        # Stop in threads with a time limit, because each exporter retries for ten seconds. In OpenTelemetry
+        # 1.32, even its shutdown waits for that.
         for step in (self._flush, self._give_up):
             thread = threading.Thread(target=step, name="holdfast-telemetry-stop", daemon=True)
             thread.start()
@@ -246,7 +249,8 @@ def _target(attributes: Mapping[str, object]) -> str:
     """Return the resource as the metric ``target_info``, by OpenTelemetry's rules for Prometheus."""
     values: dict[str, list[object]] = {}
     for key in sorted(attributes):
-        # One label that Prometheus cannot parse, or that appears twice, fails the whole scrape.
+        # Clean and merge the names, because one invalid or duplicate label makes Prometheus reject the whole
+        # scrape.
         name = re.sub(r"[^A-Za-z0-9]+", "_", key)
         values.setdefault(f"key_{name}" if not name or name[0].isdigit() else name, []).append(
             attributes[key]

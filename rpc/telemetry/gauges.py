@@ -225,8 +225,8 @@ def _left_out(now: BrokerGauges) -> Collection[Row]:
     )
 
 
-#: Only the leader shows series of groups and topics, so that sums over brokers count each once.
-#: No gauge has the unit "1", because collectors append `_ratio` to the name of such a gauge.
+#: Only the leader exports the series of groups and topics, so that a sum over all brokers counts each series
+#: once. No gauge has the unit "1", because collectors would append `_ratio` to its name.
 GAUGES = (
     _one(
         "holdfast.leader",

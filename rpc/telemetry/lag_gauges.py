@@ -26,7 +26,8 @@ MAX_SERIES = 1_000
 MAX_ROWS = 2_000
 #: One scrape reads at most this many definitions to find the dead-letter topics.
 _DEFINITIONS = 500
-#: Up to this many group names are read at each scrape. More names are cached for the time below.
+#: Up to this many group names are read again at each scrape. A longer list is cached for the time in the next
+#: constant.
 _FEW = 1_000
 _NAMES_S = 60.0
 #: At most this many dead-letter topics are shown.
@@ -69,11 +70,11 @@ class LagGauges:
         self._max_series = max_series
         self._max_rows = max_rows
         self._names = _Names()
-        #: Groups that were behind at the last look.
+        #: These groups had a lag at the last scrape.
         self._behind: list[str] = []
         self._looks = _Round()
         self._definitions = _Round()
-        #: The dead-letter topic of each group that has one, as far as definitions were read.
+        #: This maps each group whose definition has been read to its dead-letter topic, if it has one.
         self._dead_of: dict[str, str] = {}
 
     def __call__(self) -> GroupsMoment:
@@ -93,7 +94,7 @@ class LagGauges:
         begun = reader.count(Table.OFFSETS)
         all_fit = len(names) + begun <= self._max_rows
         found, complete = self._lags(reader, lags, names, counts, all_fit=all_fit)
-        # Sorting is stable: groups with members stay before others.
+        # Groups with members come first, and then groups with a lag.
         found.sort(key=lambda lag: (lag.group not in counts, lag.records == 0))
         shown = found[: self._max_series]
         # After an incomplete scan, the number of stored positions estimates the total at no further cost.
@@ -142,7 +143,8 @@ class LagGauges:
                     if looked >= most:
                         return
             except UnknownGroupError:
-                pass  # The group was deleted since the last scrape, or its members are about to go.
+                # The group was deleted since the last scrape, or is being deleted while it still has members.
+                pass
             done.add(name)
 
         for name in dict.fromkeys((*self._behind, *counts)):
@@ -153,7 +155,8 @@ class LagGauges:
             if looked >= most:
                 break
             if name not in done:
-                # Idle groups are omitted unless all fit, or else their series would come and go.
+                # Groups without a lag are omitted unless all groups fit, because otherwise their series would
+                # come and go.
                 look(name, behind_only=not all_fit)
             self._looks.after = name
         self._behind = list(dict.fromkeys(lag.group for lag in found if lag.records))

@@ -21,7 +21,7 @@ class LossLog:
     """Warns of a group's first loss in a topic at once, and of the next minute's losses together."""
 
     def __init__(self) -> None:
-        #: For each group and topic with a recent warning: its time, and the losses since.
+        #: This maps (group, topic) to the time of its recent warning, and to the losses since then.
         self._recent: dict[tuple[str, str], tuple[float, RecordsLost | None]] = {}
         self._details = LogLimit(_DETAILS_PER_MINUTE)
 

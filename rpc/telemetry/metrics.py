@@ -36,7 +36,7 @@ _LATENCY_BUCKETS = [
     2.5,
     5,
 ]
-_SIZE_BUCKETS = [float(4**n) for n in range(3, 13)]  # 64 B to 16 MiB
+_SIZE_BUCKETS = [float(4**n) for n in range(3, 13)]  # The buckets range from 64 B to 16 MiB.
 _COUNT_BUCKETS = [1.0, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000]
 
 #: Names the counter for each way in which a member can fail a record.

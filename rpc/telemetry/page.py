@@ -10,7 +10,8 @@ from holdfast.common.http_server import text_server
 from holdfast.common.members import Address
 from holdfast.errors import HoldfastError, PortInUseError
 
-#: The page is cached this long, so that the waiting requests of scrapers that have given up share one text.
+#: The page is cached for this long, so that requests that have piled up from timed-out scrapers share one
+#: rendering.
 _KEPT_S = 1.0
 
 

@@ -22,7 +22,7 @@ _OVERFLOW = ("otel_metric_overflow",), ("true",)
 
 _SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 
-#: Tells which of some names (of ``topic`` or ``group``) no longer exist.
+#: This function returns those of the given topic or group names that no longer exist.
 Missing = Callable[[str, Collection[str]], Collection[str]]
 
 
@@ -70,7 +70,7 @@ class _Series:
         self.total: float = 0
         self.buckets = [0] * buckets
         self.text = ""
-        #: The number of updates: up to now, when ``text`` was made, and at the last sweep.
+        #: These count the updates up to now, up to the last rendering of ``text``, and up to the last sweep.
         self.moves = 0
         self.shown = self.swept = -1
 

@@ -39,7 +39,8 @@ from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
 #: These limits on the topics shown, and on the partitions read for them, keep a scrape short.
 MAX_TOPICS = 1_000
 MAX_PARTITIONS = 4_000
-#: The sizes of up to this many partitions are read at each scrape. More are cached for the time below.
+#: The sizes of up to this many partitions are read again at each scrape. With more partitions, the sizes are
+#: cached for the time in the next constant.
 _FEW = 1_000
 _SIZES_S = 60.0
 

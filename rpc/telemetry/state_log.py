@@ -137,11 +137,12 @@ class LeaderLog:
         self._log_limit = LogLimit()
         #: The leader and the term that were logged last.
         self._logged: tuple[str, int] | None = None
-        #: Since when no leader has been known, in seconds of the clock.
+        #: No leader has been known since this monotonic time.
         self._since: float | None = None
         #: The cause that was logged last for the present lack of a leader; empty if none was logged.
         self._cause = ""
-        #: Since when too many voters have lacked their data, or None.
+        #: Too many voters have lacked their data since this time. It is None if enough voters have their
+        #: data.
         self._emptied_since: float | None = None
 
     def look(self, progress: Progress, status: EngineStatus, now: float) -> None:
@@ -153,7 +154,8 @@ class LeaderLog:
             self._emptied_since = now
         if leader is None:
             self._since = now if self._since is None else self._since
-            # A recovery is advised only when its own cause has lasted: new followers are empty too.
+            # Advise a recovery only once the voters have been empty for a while, because new followers are
+            # briefly empty too.
             if now - (self._since if self._emptied_since is None else self._emptied_since) >= self._patience:
                 self._log_leaderless(status, now - self._since, now)
             return
@@ -299,7 +301,8 @@ class DeadLetterLog:
     """Logs a group's first dead letters at once, and those of the next minute together."""
 
     def __init__(self) -> None:
-        #: For each group that was logged in the last minute: that line's time, and the dead letters since.
+        #: This maps each group that was logged in the last minute to the time of that line, and to its dead
+        #: letters since then.
         self._groups: dict[str, tuple[float, RecordsDied | None]] = {}
 
     def hear(self, event: RecordsDied, now: float) -> None:

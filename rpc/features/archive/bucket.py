@@ -17,7 +17,7 @@ from holdfast.file_stores.targets import open_target
 
 _T = TypeVar("_T")
 
-#: The number of requests that may be under way, including those that nobody waits for any more.
+#: At most this many requests may be running, including requests whose callers have stopped waiting.
 _MAX_REQUESTS = 64
 _TIMEOUT_S = 120.0
 _RETRY_MS = 1_000

@@ -29,9 +29,10 @@ logger = logging.getLogger(__name__)
 _LIST_EVERY_S = 86_400.0
 #: An unanswered upload may arrive this much later: obstore retries for 180 s, and gives a request 30 s.
 _LATE_UPLOAD_S = 300.0
-#: A frozen broker or mount keeps no timeout, so a listing follows the deletion of an abandoned upload.
+#: A frozen broker or mount can exceed any timeout. So the leader lists the archive this long after it has
+#: deleted an abandoned upload.
 _LIST_AGAIN_S = 600.0
-#: A deletion waits this long for connected members to confirm the log, and looks at this interval.
+#: A deletion waits this long for connected members to confirm the log, and polls at the second interval.
 _CONFIRM_S, _CONFIRM_POLL_S = 2.0, 0.02
 
 
@@ -63,12 +64,14 @@ class Cleaner:
         self._listed_at = -math.inf
         #: Listings are frequent until this time.
         self._late_until = -math.inf
-        #: The log index at which this node first saw each dead object. Even a lagging member reaches it.
+        #: This maps each dead object to the log index at which this node first saw it dead. The index is
+        #: fixed, so even a lagging member reaches it.
         self._dead_at: dict[int, int] = {}
         self.late_upload_s = _LATE_UPLOAD_S
-        #: The monotonic time until which an upload may arrive, for each object that has never held a chunk.
+        #: This maps each object that has never held a chunk to the monotonic time until which its upload may
+        #: still arrive.
         self.arrives_until: dict[str, float] = {}
-        #: Those of these objects that have no salt, and that this node is known to have created.
+        #: These objects from ``arrives_until`` have no salt, and this node is known to have created them.
         self.created: set[str] = set()
 
     @property
@@ -105,7 +108,7 @@ class Cleaner:
         now_us = self._bridge.stamp_us()
 
         def is_due(row: ObjectRow) -> bool:
-            # A time far ahead stems from a wrong clock, and must not keep the object.
+            # A time far in the future comes from a wrong clock, and must not delay the object's deletion.
             return row.topic_id in at_once if at_once else abs(now_us - row.since_us) >= self._delete_after_us
 
         # No backup needs a failed upload, so its object may go before it is due.
@@ -158,7 +161,7 @@ class Cleaner:
         """Return the names to delete for a dead object."""
         if row.size or row.name in self.created:
             return [row.name]
-        # Without a salt, the name of a failed upload may hold a twin's object.
+        # Without a salt, a twin may have stored its own object under the name of this failed upload.
         return [row.name, row.name + ownership.UNFINISHED] if row.salt else []
 
     async def find_unknown(self) -> list[str]:

@@ -19,7 +19,7 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A broker keeps this many findings of its own. The log has no such limit.
+#: A broker remembers at most this many damaged objects that it has found itself. The log has no such limit.
 _MAX_FOUND = 1_000
 
 

@@ -37,7 +37,7 @@ _BUSY_RUNS = 10
 _RETRY_MS = 5_000
 #: Each cleaning reads the rows of all dead objects, so it runs less often while there are many.
 _DEAD_ROWS_PER_S = 1_000
-#: After an eviction, the engine serves others for as long as the eviction took.
+#: After an eviction, the job rests for as long as the eviction took, so that the engine can serve clients.
 _PACE = Pace(1, maximum_s=0.02)
 
 
@@ -126,7 +126,8 @@ class ArchiveTracing(_ArchiveJob):
             own = node.topology.own
             await twins.leave_trace(f"left by broker {own.node_id} at {own.client}")
             self._due = now + twins.interval_s
-        # A timer that is not needed would slow down a long ``advance`` of a ``TestBus``.
+        # Set a timer only if the usual interval is too long, because each timer slows down a long ``advance``
+        # of a ``TestBus``.
         is_frequent = 1_000 * twins.interval_s < 2 * node.settings.maintenance.interval_ms
         return twins.interval_s if is_frequent else math.inf
 

@@ -23,7 +23,8 @@ async def probe(url: str, open_bucket: Callable[[str], Bucket], timeout: float) 
     bucket, warnings = open_bucket(url), []
     try:
         async with asyncio.timeout(timeout):
-            # The answer shows whether the bucket keeps versions. Each broker reports a failed read itself.
+            # This read only shows whether the bucket keeps versions. Its errors are ignored, because each
+            # broker reports them itself.
             with suppress(HoldfastError):
                 await bucket.read(MARKER)
             if cause := await _try_deletion(bucket):
@@ -45,7 +46,7 @@ async def probe(url: str, open_bucket: Callable[[str], Bucket], timeout: float) 
 async def _try_deletion(bucket: Bucket) -> str:
     """Return why the store refuses deletions, or else an empty text."""
     try:
-        # A store checks the permission also for a name that does not exist, so no file can be left behind.
+        # A store checks the permission even for a name that does not exist, so this test needs no file.
         await bucket.delete(_PROBE)
     except HoldfastError as error:
         return error.message
@@ -59,7 +60,7 @@ async def _find_backups(url: str, open_bucket: Callable[[str], Bucket]) -> str:
         if file == layout.MARKER:
             return folder
     while (url := url.rpartition("/")[0]) and not url.endswith("/"):
-        # The credentials need not reach beyond the location.
+        # Ignore errors, because the credentials may be valid only inside the archive's location.
         with suppress(HoldfastError):
             await open_bucket(url).read(layout.MARKER)
             return url

@@ -74,7 +74,8 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
         await _purge_known(node, topic_ids, clean_from)
         unknown = await _unknown_objects(node, topic_ids)
     else:
-        # Another history may have archived local topics, but an outage must not stop their erasure.
+        # Another history may have archived these topics, so try a listing. But an outage of the store must
+        # not stop their erasure.
         try:
             async with asyncio.timeout(_LISTING_S):
                 unknown = [
@@ -181,5 +182,6 @@ async def download_together(node: Node, rows: Sequence[ChunkRow]) -> list[Packed
             for each in found:
                 chunks.check(*each)
             return found
-    # A single download names the damage, and reports it to the status.
+    # Download the chunks one by one, because a single download identifies the damage and reports it in the
+    # status.
     return [Packed(row, await node[Archive].download(row)) for row in rows]

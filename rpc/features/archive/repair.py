@@ -34,7 +34,7 @@ class ArchiveRepairService(Service):
     def __init__(self, node: Node) -> None:
         super().__init__(node)
         self._archive = node[Archive]
-        # Records must not be given up while their object is being put back.
+        # This lock keeps records from being given up as lost while their object is being restored.
         self._turn = asyncio.Lock()
 
     @call(

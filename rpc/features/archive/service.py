@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 _VERIFY_CHUNKS = 8
 #: One call lists or deletes at most this many unknown objects.
 _MAX_LISTED, _MAX_DELETED = 10_000, 100
-#: A store's errors name buckets, accounts and paths.
+#: Other callers see this text instead of a store's error, which may name buckets, accounts and paths.
 _HIDDEN = "(shown to administrators)"
 
 
@@ -61,8 +61,9 @@ class ArchiveService(Service):
         async with self._setting:
             op = await node[Archive].prepare(request.location, request.take_over, request.lost)
             old = node[Archive].location()
-            # The files of a moved archive may include traces so old that the log has forgotten them. But a
-            # twin that cannot read the old location may only have mounted the same files elsewhere.
+            # A moved archive may contain traces that the log has long forgotten, so a move dismisses them.
+            # But it does so only if this cluster is alone, because a twin may have mounted the same files at
+            # another path.
             moves = old is not None and old.url != op.set_archive.url
             dismisses = request.take_over or (moves and await node[Archive].twins.is_alone(left() / 4))
             await node.submit(op, left(), event)

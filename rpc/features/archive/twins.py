@@ -21,9 +21,11 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A twin must find a new trace before it gives up an upload that was open at the time of the copy.
+#: These bound the interval between traces. A twin must see a new trace before it abandons an upload that was
+#: open when the disks were copied.
 _MIN_INTERVAL_S, _MAX_INTERVAL_S = 1.0, 60.0
-#: A stopped parent shows new traces twice: those from the lost end of its log, and one that arrives late.
+#: A stopped parent cluster can show new traces twice: the traces from the lost end of its log, and one late
+#: upload.
 _MAX_RENEWALS = 2
 
 
@@ -80,7 +82,8 @@ class Twins:
         location = self._location
         await location.check_marker()
         names = await location.bucket().names(ownership.TRACES)
-        # A trace is committed before it is written, so this node knows all its own after the barrier.
+        # A trace is committed before it is written, so after the barrier this node knows every trace of its
+        # own cluster.
         await self._bridge.barrier(STEP_TIMEOUT_S)
         known, rows = self.found, location.ownership_rows()
         foreign = ownership.twin_traces(*rows, names)
@@ -116,7 +119,8 @@ class Twins:
             return
         text = f"{writer}\n".encode()
         if location.traces:
-            # The store always keeps a trace, and the log forgets none whose deletion has failed.
+            # The store must always hold one trace. The log forgets a trace only after the trace has been
+            # deleted.
             *older, last = location.traces
             if last not in map(ownership.salt_of_trace, names):
                 await bucket.write(ownership.trace_name(configuration.history, last), text)
@@ -129,7 +133,8 @@ class Twins:
     async def check_objects(self, unknown: Sequence[str]) -> None:
         """Report a twin below feature level 6, which leaves no traces, by objects ahead of the log."""
         ahead = await self._location.scan(lambda r: ownership.written_ahead(r, unknown))
-        # After a decision, the operator must be able to list and delete these objects.
+        # Once the operator has dismissed the alarm, these objects must not raise it again, so that they can
+        # be listed and deleted.
         if ahead and not self._was_dismissed:
             await self.report(ahead[0])
 

@@ -35,18 +35,20 @@ from holdfast.v1 import cluster_pb2
 
 _T = TypeVar("_T")
 
-#: Payload of one message of log entries, about; a larger entry makes a larger message.
+#: A message of log entries holds about this many bytes. A larger entry makes a larger message.
 _LOG_BYTES = 512 << 10
-#: The same for tables: thousands of small rows are costly to go through.
+#: A message of table rows is smaller, because thousands of small rows are slow to process.
 _TABLE_BYTES = 128 << 10
-#: A backup rests after each step for as long as the step took; so many times longer when the broker has used
-#: more than this share of a processor for others meanwhile, and still longer where processes wait for one.
+#: A backup rests after each step for as long as the step took. If the broker's other work used more than the
+#: share ``_BUSY`` of a processor meanwhile, the rest is this many times longer. It is longer still if
+#: processes wait for a processor.
 _GENTLENESS = 6
 _BUSY = 0.05
 _LONGEST_REST_S = 1.0
-#: Backups at once on one node.
+#: A node runs at most this many backups at once.
 _MAX_CALLS = 2
-#: A reader that takes nothing for so long loses its read transaction, which keeps freed pages from use.
+#: A client that reads nothing for this long loses its read transaction, because the transaction keeps LMDB
+#: from reusing freed pages.
 _STALLED_S = 30.0
 _WAIT_S = 10.0
 _REPAIR_S = 5.0
@@ -102,7 +104,8 @@ class BackupService(Service):
                 sent += piece.size
                 await rests.rest(spent)
                 if after >= goal:
-                    # What has come in meanwhile is copied likewise, as long as that leaves less each time.
+                    # Copy the entries that arrived meanwhile in another round, as long as each round is at
+                    # most half of the previous round.
                     if piece.applied - goal > round_entries // 2:
                         break
                     goal, round_entries = piece.applied, piece.applied - goal
@@ -164,7 +167,7 @@ class BackupService(Service):
             if not await self._bridge.repair(damage, _REPAIR_S):
                 raise
             raise UnavailableError(f"{damage.message}; it was repaired, so retry the backup") from None
-        # Not as gently as before: the transaction keeps freed pages from use.
+        # Rest only briefly here, because the open transaction keeps LMDB from reusing freed pages.
         await asyncio.sleep(self._clock.monotonic() - began)
         return part
 
@@ -220,12 +223,12 @@ class _Piece:
     def __init__(self, r: Reader, after: int) -> None:
         meta = journal.read_meta(r)
         self.applied = meta.applied_index
-        #: No entry behind ``after`` may have been let go of.
+        #: The backup can continue only if no entry after ``after`` has been trimmed from the log.
         self.follows = meta.base_index <= max(after, journal.FIRST_BASE_INDEX)
         self._rows = journal.read_values(r, after + 1, meta.applied_index, _LOG_BYTES)
         self.size = sum(len(value) for _, value in self._rows)
         self.index = self._rows[-1][0] if self._rows else after
-        #: What is left goes with the state.
+        #: The remaining entries are sent together with the state.
         self.last = self.size < _LOG_BYTES and (not self._rows or self.index == meta.applied_index)
 
     def message(self) -> cluster_pb2.LogRows:
@@ -278,7 +281,8 @@ class _State:
                     f"nobody has read from the backup for {_STALLED_S:.0f} s; retry the backup"
                 )
             if self._parts is None:
-                # What is stamped until now and committed is seen; what comes later is not.
+                # The snapshot has every entry that is committed by this time, and no entry that is stamped
+                # later.
                 time_us = self._clock.wall_us()
                 self._context = self._store.read()
                 self._parts = self._read(self._context.__enter__(), time_us)

@@ -25,7 +25,8 @@ class Compaction(Job):
         super().__init__(node)
         self._compactor = node[Compactor]
         self._reclaimer = Reclaimer(node)
-        #: For partitions of dead-letter topics: the last rewrite whose removed records are settled.
+        #: This maps each partition of a dead-letter topic to the last rewrite whose removed records have been
+        #: settled.
         self._letters_settled: dict[tuple[int, int], int] = {}
 
     def follow(self) -> None:

@@ -11,7 +11,7 @@ from holdfast.rpc.runtime.node import Node
 from holdfast.storage import waste
 from holdfast.storage.damage import DamagedRowError
 
-#: The entries that one run frees or passes over. The next run goes on behind them.
+#: One run frees or skips at most this many entries. The next run continues after them.
 _MAX_ENTRIES = 100_000
 #: Entries that wait for their batches to expire are searched again after this many seconds.
 _SEARCH_AGAIN_S = 60.0
@@ -26,7 +26,8 @@ class Reclaimer:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._measure_from = 0
-        #: By whether the pass is urgent.
+        #: This holds the index at which the next pass begins, for urgent passes (True) and for ordinary
+        #: passes (False).
         self._reclaim_from = {False: 0, True: 0}
         self._waiting: set[int] = set()
         self._waiting_since = -math.inf

@@ -69,8 +69,8 @@ class Erasing(Job):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        #: The archive's next object at the first attempt of each purge, by erasure and term. Without this
-        #: bound, uploads that keep failing would hold up an erasure for ever.
+        #: This maps (erasure, term) to the archive's next object number at the purge's first attempt. The
+        #: purge ignores later objects, or uploads that keep failing would hold up the erasure forever.
         self._clean_from: dict[tuple[int, int], int] = {}
         self._objects: dict[int, ObjectSearch] = {}
 
@@ -111,7 +111,8 @@ class Erasing(Job):
             if await objects.advance(term):
                 return
         except (HoldfastError, TimeoutError) as error:
-            # The step below removes what it can reach, and then fails if the cause lasts.
+            # Continue without whole objects. The step below removes the records that it can reach, and fails
+            # if the cause persists.
             logger.debug("erasure %d takes a step without whole objects: %r", number, error)
         while True:
             work = _NextStep(number, self.node.clock, objects.order)

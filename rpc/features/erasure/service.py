@@ -23,14 +23,16 @@ from holdfast.v1 import log_pb2
 _POLL_S = 0.01
 #: A dry run leaves the event loop to other calls for this long after each slice.
 _SLICE_PAUSE_S = 0.002
-#: How long a finished erasure waits for the other brokers. One that hears no leader for this long has none.
+#: A finished erasure waits this long for the other brokers. A broker that hears from no leader for this long
+#: assumes that there is none.
 _CONFIRM_S = 2.0
-#: So many hashes fit into one audit record.
+#: This many hashes fit into one audit record.
 _HASHES_PER_RECORD = 250
 
 
 def _needs(request: pb.EraseRequest) -> list[Need]:
-    # A grant that fits a pattern as if it were a name fits all names that the pattern fits.
+    # Patterns are checked like names: a grant that matches a pattern's text covers every topic that the
+    # pattern matches.
     return [Need("manage", "topic", name) for name in (*request.topics, *request.patterns)]
 
 
@@ -45,7 +47,8 @@ class ErasureService(Service):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        # An erasure is recorded also where nothing else is, because its owner must be able to prove it.
+        # An erasure is audited even if auditing is off, because its owner must be able to prove that it
+        # happened.
         self._auditor = Auditor(node.bridge, Trail(node.store, node.clock, node.settings.node_id, node.level))
 
     @call("Erasures/Erase", _needs, audit=_event, leader=True)
@@ -60,7 +63,8 @@ class ErasureService(Service):
         wanted, left = self._check(request), self._node.countdown(timeout)
         if self._progress(wanted) is None:
             await self._begin(wanted, event, left())
-        # The event loop's time also passes in a TestBus, whose node has a virtual clock.
+        # Use the event loop's clock, because it also advances in a TestBus, where the node's clock is
+        # virtual.
         now = asyncio.get_running_loop().time
         until = now() + min(request.wait_ms / 1000 or math.inf, left())
         while (progress := self._progress(wanted)) and not progress.finished_at and now() < until:

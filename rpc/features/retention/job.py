@@ -29,14 +29,14 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
 
-#: Operations that trim, that forget marks and that sweep, in one go each; what is left waits for the next
-#: interval.
+#: One run proposes at most this many operations each for trims, expired marks and sweeps. The rest waits for
+#: the next run.
 _MAX_STEPS = 1_024
-#: Trims of one look at all partitions.
+#: One scan of all partitions plans at most this many trims.
 _PLANNED = 256
-#: A step looks at 1,000 producers, so that 30 runs look at all of them.
+#: A run takes one step per this many producers. A step checks 1,000 producers, so 30 runs check all of them.
 _PRODUCERS_PER_STEP = 30_000
-#: After a step, the engine serves others for as long as the step took.
+#: After a step, the job rests for as long as the step took, so that the engine can serve clients.
 _PACE = Pace(1, maximum_s=0.05)
 
 
@@ -69,7 +69,7 @@ class Retention(Job):
         while proposed < _MAX_STEPS:
             if self._bridge.progress.role is not Role.LEADER:
                 return proposed
-            # A plan looks at every partition: not on the event loop.
+            # Plan in a thread, because a plan reads every partition and would block the event loop.
             ops = await asyncio.to_thread(self._plan_trims, self._times())
             trimmed = await self._trim(ops) if ops else 0
             if not trimmed:
@@ -99,7 +99,7 @@ class Retention(Job):
         risks = await asyncio.to_thread(self._name_groups_behind, ops)
         try:
             for op in ops:
-                # One that fails is not to hold up those behind it.
+                # Note the position first, so that a trim that fails does not hold up the later partitions.
                 self._after = (op.trim.topic_id, op.trim.partition)
                 frames = await self._bridge.read_repaired(partial(self._frame_trim, op), STEP_TIMEOUT_S)
                 for framed in frames:

@@ -35,7 +35,7 @@ class Routing(Job):
         self._is_fetching = False
         #: The term and the last change of topics or routes that the router knows.
         self._loaded: tuple[int, int] | None = None
-        #: Limits the log to one line a minute for each route and kind of trouble.
+        #: These limit the log to one line a minute for each route and kind of problem.
         self._lines: dict[tuple[str, str], LogLimit] = defaultdict(lambda: LogLimit(1))
         self._refusals = Refusals()
 
@@ -68,8 +68,9 @@ class Routing(Job):
             self._watch.close()
         self._watch = bridge.watch(keys)
         self._watch.on_touch = self.wake
-        # The watch reports every append behind the index that is visible now. But a topic that was created
-        # meanwhile may be a source with earlier records, so routes then leave newer records to the next load.
+        # The watch reports every append after the index that is visible now. But a topic that was created
+        # meanwhile may be a source with earlier records. In that case the routes leave newer records to the
+        # next load.
         latest = bridge.progress
         known = latest if latest.topics_index == progress.topics_index else progress
         self._router.touch(keys, known.visible_index)
@@ -99,7 +100,7 @@ class Routing(Job):
         try:
             not_before = await self._propose(step)
         except HoldfastError as error:
-            # The router repeats a conflict at once. For any other error, it shows the route as waiting.
+            # The router retries a conflict at once. After any other error, it shows the route as waiting.
             problem = self._refusals.add(step.op.name, error) if isinstance(error, CONFLICTS) else ""
             cause = UnavailableError(problem, retry_after_ms=0) if problem else error
             self._router.refused(step, cause, node.clock.monotonic())
@@ -122,7 +123,8 @@ class Routing(Job):
     async def _propose(self, step: Step) -> float:
         """Store a step, and return the time until which its target asks the route to pause."""
         node = self.node
-        # Like those of groups, dead letters pass no guard: their topic's limits must not stop the route.
+        # Dead letters bypass the guards, as a group's dead letters do, because their topic's limits must not
+        # stop the route.
         copies = [part for part in step.parts if part[0] != step.cursor.binding.dead]
         # The router keeps its positions in memory, so its next plan need not wait for the store.
         pause_ms = await node.steps.commit_records(lambda: step.framed, copies, wait=False)
@@ -141,5 +143,5 @@ class Routing(Job):
     def _new_router(self) -> Router:
         node = self.node
         step_bytes = min(MAX_STEP_BYTES, node.limits.max_request_bytes)
-        # Where acknowledgements do not gather, as in a TestBus, neither do steps.
+        # A TestBus does not delay acknowledgements, so the router does not delay its steps there either.
         return Router(node.copy_limits, step_bytes, gathers=node.delivery.commit_delay > 0)

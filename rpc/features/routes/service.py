@@ -64,7 +64,8 @@ class RouteService(Service):
                 return pb.SetRouteResponse(route=self._describe_one(request.name), existed=True)
             await self._policy.demand(needs)
         left, definition = self._node.countdown(timeout), check_definition(request.definition)
-        Rule(request.name, definition)  # Compiling the expressions refuses a mistake with its column.
+        # Compile the expressions now, so that a syntax error is reported with its column.
+        Rule(request.name, definition)
         old = await self._find(request.name, timeout)
         op = log_pb2.SetRouteOp(name=request.name, definition=definition, defined_by=CALLER.get().identity)
         missed = 0
@@ -192,7 +193,7 @@ class RouteService(Service):
                 return explanation.step(reader, evaluator)
 
         while await self._node.pacer.run(step):
-            await asyncio.sleep(0)  # Each step also compiles a route.
+            await asyncio.sleep(0)  # Let other tasks run, because each step also compiles a route.
         return pb.ExplainRoutesResponse(verdicts=explanation.verdicts)
 
     @call("Routes/TestRoute", on_topic("consume"))
@@ -271,9 +272,10 @@ class RouteService(Service):
             return self._for_caller(next(describe_routes(reader, [route], positions=True)))
 
     def _for_caller(self, route: pb.Route) -> pb.Route:
-        # The store may show the step that ended a wait before the router has heard of it.
+        # Show a reason only while the route lags, because the store may show the end of a wait before the
+        # router knows of it.
         if route.lag:
             route.waiting_reason = self._node.waiting_routes.get(route.name, "")
         if route.counts.last_error and not may_read_sources(self._policy, route.definition):
-            route.counts.last_error = ""  # It may quote a record.
+            route.counts.last_error = ""  # The error may quote a record that the caller may not read.
         return route

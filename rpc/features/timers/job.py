@@ -18,13 +18,14 @@ from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S, Pace, Refusals
 
 logger = logging.getLogger(__name__)
 
-#: The longest pause, after which a change of the wall clock is noticed.
+#: The job pauses at most this long, so that it notices a change of the wall clock.
 _LOOK_S = 1.0
 #: Pauses between steps keep the event loop free, and the minimum pause lets timers share a log entry.
 _PACE = Pace(4, minimum_s=0.005)
 #: The pause of a topic whose step failed.
 _RETRY_MS = 250
-#: A large jump of the wall clock counts only when it has lasted this long. Waking from sleep is such a jump.
+#: A large jump of the wall clock is accepted only once it has lasted this long. Waking from sleep causes such
+#: a jump.
 _JUMP_WAIT_S = 60.0
 
 
@@ -57,7 +58,7 @@ class Timers(Job):
         self._watch.wake()
 
     async def wait(self, seconds: float) -> None:
-        # A full step leaves due timers behind, and a pause would only make them later.
+        # After a full step, more timers are due, and a pause would only delay them further.
         rest = 0.0 if self._behind else _PACE.rest_after(self._planning_s)
         await asyncio.sleep(rest)
         if seconds > rest and not self.woken.is_set():
@@ -98,7 +99,7 @@ class Timers(Job):
         except HoldfastError as error:
             pause_ms = min(error.retry_after_ms, _RETRY_MS) or _RETRY_MS
             if isinstance(error, OverloadedError | StorageFullError) or not error.retriable:
-                # The advice behind the semicolon is for producers, and the job retries by itself.
+                # Drop the text after the semicolon, which is advice for producers. The job retries by itself.
                 step.problem = error.message.partition("; ")[0]
             else:
                 step.problem = self._refusals.add(step.topic_id, error) or step.problem

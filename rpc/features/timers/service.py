@@ -31,7 +31,7 @@ from holdfast.v1 import log_pb2, records_pb2, timers_pb2
 #: The maximum size of a schedule's record. Each tick rewrites the row that holds it.
 MAX_SCHEDULED_BYTES = 64 << 10
 _PAGE_ROWS = 1_000
-#: A search by key looks at so many records for one page.
+#: A search by key examines at most this many records for one page.
 _SEARCHED_ROWS = 5_000
 _PAGE_BYTES = 1 << 20
 #: The due time and the number of the last record of a page.
@@ -41,7 +41,7 @@ _PAGE = struct.Struct(">QQ")
 def _set_event(request: timers_pb2.SetScheduleRequest) -> AuditEvent:
     details = timers_pb2.Schedule()
     details.CopyFrom(request.schedule)
-    details.ClearField("record")  # Readers of the audit topic need not be allowed to read the payload.
+    details.ClearField("record")  # Readers of the audit topic may lack the permission to read the payload.
     return AuditEvent("set schedule", f"schedule:{details.name}", details)
 
 
@@ -92,7 +92,7 @@ class TimerService(Service):
         only_repeats = await self._node.may_only_repeat(needs, Need("consume", "topic", asked.topic))
         refuse_audit_topic(asked.topic)
         name = check_name(asked.name, what="schedule", field="name")
-        # Field by field, because this level must not store what a later release adds.
+        # Copy field by field, so that fields of later feature levels are not stored.
         schedule = timers_pb2.Schedule(
             name=name,
             topic=asked.topic,
@@ -108,7 +108,8 @@ class TimerService(Service):
         del asked.record.headers[:]
         asked.record.headers.extend([*headers, records_pb2.Header(name=SCHEDULE, value=name.encode())])
         schedule.record.CopyFrom(self._encoder.for_later(asked.record, topic, MAX_SCHEDULED_BYTES))
-        del schedule.record.headers[-1]  # It counted for the limits; the leader adds it to each tick.
+        # The header was added only to check the limits. The leader adds it to each tick.
+        del schedule.record.headers[-1]
         if only_repeats:
             with self._store.read() as reader:
                 old = read_schedule(reader, name)

@@ -156,7 +156,8 @@ class AccessService(Service):
 
     async def _submit(self, event: AuditEvent, op: log_pb2.ChangeAccessOp, timeout: float) -> None:
         with self._store.read() as reader:
-            # A try that is committed late cannot bring back what was taken away since.
+            # This index keeps an attempt that is committed late from restoring a grant or token that was
+            # removed meanwhile.
             op.expected = journal.read_meta(reader).applied_index
         await self._node.submit(log_pb2.Op(change_access=op), timeout, event)
 
@@ -194,7 +195,8 @@ class AccessService(Service):
             answer = f"{identity} may {by.action} {by.pattern}"
         if self._policy.refuses or need == WRITE_TRAIL:
             return answer
-        # Whoever prepares the grants of a plain cluster wants to know what they will do.
+        # An operator who prepares grants before turning on auth.required wants to know what effect they will
+        # have.
         return f"everybody may do everything, as auth.required is not set; once it is: {answer}"
 
 

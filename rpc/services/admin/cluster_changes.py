@@ -42,7 +42,7 @@ from holdfast.v1 import cluster_pb2, log_pb2
 
 _STATUS = "/holdfast.v1.Cluster/GetStatus"
 
-#: How long a new broker may take to start and say who it is, and to be linked with, seconds.
+#: A new broker gets this many seconds to start and identify itself, and ``_LINK_S`` to connect to the leader.
 _START_S = 10.0
 _ANSWER_S = 3.0
 _LINK_S = 10.0
@@ -51,7 +51,7 @@ _FOUNDING_S = 3.0
 _CATCH_UP_S = 3.0
 #: A standby has this many tries to confirm a new entry within an election timeout, as a voter must.
 _PROBES = 3
-#: Between two looks whether something has come about.
+#: A change polls for its condition at this interval.
 _LOOK_S = 0.05
 
 
@@ -120,7 +120,7 @@ class MembershipService(Service):
         if not request.brokers:
             raise invalid("brokers", "name at least one broker")
         if self._status().site:
-            # A new cluster names its site a moment after its last founder has come.
+            # A new cluster stores its site's name only a moment after its last founder has connected.
             await self._comes_about(lambda: bool(self._topology.configuration.active_site), _FOUNDING_S)
         present = self._check_level()
         newcomers = []
@@ -139,7 +139,8 @@ class MembershipService(Service):
                 raise self._unknown(broker.replaces, present)
             self._check_addresses(broker, present)
             newcomers.append(await self._greet(broker))
-            # This only checks. The change places the broker, because the site may get its name meanwhile.
+            # This call only checks the site. The change assigns the site later, because the site may get its
+            # name meanwhile.
             sites.placed(newcomers[-1], self._topology.configuration, self._status().site)
         for member in newcomers:
             await self._change(partial(_with, member, self._status().site), timeout)
@@ -156,7 +157,8 @@ class MembershipService(Service):
         present = self._check_level()
         node_id = request.node_id
         if node_id not in present and not present.is_unfenced(node_id):
-            # A caller that retries takes this error for success, so an earlier removal must be committed.
+            # A caller that retries treats this error as success, so first wait until any earlier removal is
+            # committed.
             await self._change(lambda old: old, timeout)
             raise self._unknown(node_id, present)
         async with self._node.groups.transferring() if node_id == self._topology.node_id else nullcontext():
@@ -296,13 +298,13 @@ class MembershipService(Service):
             if confirmed() is None:
                 return "cannot be reached; start it, repair the network, or remove it"
             return f"is more than {_CATCH_UP_S:.0f} s behind; `holdfast cluster status` shows its lag"
-        # A frozen standby of an idle cluster lacks nothing, so it has to answer as well.
+        # In an idle cluster, even a frozen standby has the whole log. So the standby must also answer a call.
         try:
             found = await self._ask(standby.client, _ANSWER_S)
         except FailedPreconditionError:
             return f"does not answer at {standby.client}; restart it, repair the network, or remove it"
         for _ in range(_PROBES):
-            # Rounds of an idle log take no time on any link, so an entry that changes nothing is sent.
+            # An idle log says nothing about the link's speed, so send an entry that changes nothing.
             await self._bridge.submit(encode_op(log_pb2.Op(settle_objects={})), _ANSWER_S)
             end = self._engine.status().last_log_index
             if await self._comes_about(keeps_up, self._node.settings.raft.election_timeout_max_ms / 1000):
@@ -317,7 +319,7 @@ class MembershipService(Service):
         with self._node.store.read() as reader:
             location = archive.read_location(reader)
         problems = unconfirmed(self._topology.configuration, location, voters_only=False) if location else {}
-        # If the store is down for both sites, a switch makes nothing worse.
+        # Refuse only if this site can read the archive. If neither site can, a switch makes nothing worse.
         if standby.node_id in problems and self._topology.node_id not in problems:
             return f"cannot read the archive: {problems[standby.node_id]}"
         return "" if found.accepting_writes or not found.leader_id else "is full; give it more space"

@@ -46,7 +46,8 @@ class ReturningMembers:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        #: The hashes of the members without a history that have joined during the first term.
+        #: These are the hashes of the members that have joined during the first term without naming a
+        #: history.
         self._joined: set[int] = set()
 
     def check(self, start: bus_pb2.SubscribeStart, progress: Progress) -> None:

@@ -11,7 +11,7 @@ from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.v1 import records_pb2
 
-#: What a record takes on the wire besides key, value, topic and headers, about.
+#: A record takes about this many bytes on the wire in addition to its key, value, topic and headers.
 _RECORD_OVERHEAD = 44
 
 
@@ -24,7 +24,8 @@ class BatchDecoder:
         self._last: tuple[IndexRow, DecodedBatch] | None = None
 
     def decode(self, item: Slice) -> DecodedBatch:
-        # The row of joined batches does not show a rewrite of the later ones.
+        # Always decode joined batches again, because the first batch's row does not show a rewrite of the
+        # later batches.
         if self._last is None or self._last[0] != item.row or item.joined:
             self._last = (item.row, decode_batch(item.data))
         return self._last[1]
@@ -37,8 +38,8 @@ class Added(NamedTuple):
     """Says what ``add_records`` has added."""
 
     records: int
-    bytes: int  # about what they take in the message
-    next_offset: int  # the first one not looked at
+    bytes: int  # The records take about this many bytes in the message.
+    next_offset: int  # This is the first offset that was not examined.
 
 
 def add_records(
@@ -95,5 +96,5 @@ def add_records(
 
 def _record_filter(window: TimeWindow | None) -> Callable[[int], bool] | None:
     if window is None or window.basis == "append":
-        return None  # by append time a batch is in or out as a whole
+        return None  # All records of a batch have the same append time, so no single record needs a check.
     return window.contains

@@ -71,7 +71,7 @@ class MergedReading:
         self._begun = False
         #: The spans that no message has named yet.
         self._new: list[Span] = []
-        #: The topics were last searched when this was the id for the next topic.
+        #: This was the cluster's next topic id when the topics were last searched.
         self._next_topic_id = -1
         #: The rest of a step whose decoded records did not fit into one message.
         self._unsent: deque[Slice] = deque()
@@ -264,7 +264,7 @@ class MergedReading:
             raise topic_deleted(ref)
         if (known := self._spans.get(key)) is not None and known.offset == state.next_offset:
             return known
-        # The log goes on while partitions are added, and all of them must end at the same entry.
+        # Entries are appended while the partitions are being added, so end every partition at the same entry.
         stop = partitions.offset_after(reader, *key, state, self._end_index)
         if (end := self._window.stop(reader, ref, state)) is not None:
             stop = min(stop, end)

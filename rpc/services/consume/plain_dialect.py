@@ -20,7 +20,7 @@ from holdfast.errors import (
 from holdfast.rpc.node.status import to_wire
 from holdfast.v1 import bus_pb2
 
-#: Ranges of one message that are taken before others have their turn.
+#: The broker handles this many ranges of one message before it lets other tasks run.
 _STEP = 1_000
 
 
@@ -30,7 +30,7 @@ class PlainDialect:
     def __init__(self, live: LiveGroups, session: Session) -> None:
         self._live = live
         self._session = session
-        #: By (topic, partition): the alias it was assigned under last, and where delivery began.
+        #: This maps (topic, partition) to its latest alias, and to the offset at which delivery began.
         self._aliases: dict[tuple[str, int], tuple[int, int]] = {}
 
     def settles(self, ack: bus_pb2.Ack) -> Iterator[bus_pb2.Settle]:

@@ -28,7 +28,7 @@ MAX_RECORDS = 1_000
 MAX_WAIT_MS = 60_000
 MAX_TOKENS = 10_000
 MAX_REQUEST_ID = 64
-#: What is left of a call's time for the way back, in seconds.
+#: A call stops waiting this many seconds before its deadline, so that the response arrives in time.
 _WAY_BACK_S = 0.2
 
 
@@ -96,7 +96,8 @@ class ReceiveService(Service):
         access = MemberAccess(self._policy, self._store, request.group, (), wanted)
         await access.demand(self._repaired, timeout)
         check_member_start(self._store, request.group, (), request.definition)
-        # Nothing may be awaited between these lines, because any other call drops receivers that are unused.
+        # Do not await anything between these lines, because another call would drop the receivers while they
+        # are unused.
         receivers = await self._receivers(request.group)
         return await receivers.receive(request, until, access)
 
@@ -131,9 +132,8 @@ class ReceiveService(Service):
         except HoldfastError as error:
             if error.retriable:
                 raise
-            return {
-                item.text: error for item in items
-            }  # the group is gone, say: others are settled all the same
+            # For example, the group is gone. The records of other groups are still settled.
+            return {item.text: error for item in items}
 
     async def _store_leases(self) -> None:
         await asyncio.gather(*[each.store_leases() for each in self._groups.values()])

@@ -37,9 +37,10 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Items in one message to the group, half of what it takes: an ack counts as two.
+#: One message to the group holds this many items. That is half of the group's limit, because an ack counts
+#: twice.
 _ITEMS = 8_000
-#: How long a damaged batch is waited for, in seconds.
+#: A call waits this many seconds for the repair of a damaged batch.
 _REPAIR_S = 1.0
 
 
@@ -90,7 +91,8 @@ class Receiver:
         self.request_id = ""
         self.answer: bus_pb2.ReceiveResponse | None = None
         self._is_repeated = False  # A repeated call was given that response too.
-        self._held = 0  # With fewer records in flight, the receiver has lost some that its row names.
+        # The stored lease names this many records. If fewer are in flight, the receiver has lost some.
+        self._held = 0
         self._caller_until = 0.0  # A seek has ended the lease, but the caller may work until this time.
         self._bridge = bridge
         self._live = host.live
@@ -236,7 +238,7 @@ class Receiver:
                     return fetched
                 if self._loop.time() >= until:
                     break
-                # The fetch has looked through much and found nothing, so others run first.
+                # The fetch has scanned many records and found none to deliver, so let other tasks run first.
                 await (pacer.wait() if fetched.needs_budget else asyncio.sleep(0))
                 if self.session.ended is not None:
                     break
@@ -250,7 +252,8 @@ class Receiver:
             raise self.why_ended()
         lease, held = self.session.stored, self.session.holder.in_flight
         self._caller_until = 0.0
-        # Nacks go first, in messages of their own: in an ordered partition they void the acks behind them.
+        # Send the nacks first, in separate messages, because in an ordered partition a nack voids the acks of
+        # later records.
         nacks = [item for item in items if item.is_nack]
         others = [item for item in items if not item.is_nack]
         parts = [each[at : at + _ITEMS] for each in (nacks, others) for at in range(0, len(each), _ITEMS)]
@@ -259,7 +262,8 @@ class Receiver:
             found += [(item, error) for item in part if (error := _refusal(item.token, refusals)) is not None]
         if not self.session.holder.in_flight:
             self.answer = None
-        # Acks that end the lease need no entry of their own, because a new leader leaves settled records out.
+        # Store the lease again only if it continues or has nacks. A new leader ignores the settled records of
+        # a lease anyway.
         if held and (nacks or self.session.holder.in_flight) and self.session.stored is lease:
             await self._store()
         return found

@@ -38,12 +38,13 @@ from holdfast.rpc.services.consume.receiver import Item, Receiver
 from holdfast.v1 import bus_pb2
 
 _OTHER_HISTORY = "the token is from before the cluster was restored or recovered, or from another cluster"
-#: How receivers are called among the members of a group, with a number.
+#: A receiver's member id is this prefix followed by a number.
 _NAME = "_receiver-"
-#: How often receivers that calls wait for say that they live, in seconds: the shortest ack timeout is 5 s.
+#: Receivers with waiting calls send a heartbeat at this interval, well within the shortest ack timeout of 5
+#: s.
 _PULSE_S = 1.0
-#: A call may scan for this many seconds even if its wait is over, so that a call without a wait finds
-#: a record behind some that a filter skips.
+#: A call may scan for this many seconds even after its wait is over. So a call without a wait still finds a
+#: record that follows many filtered records.
 _MIN_SCAN_S = 1.0
 
 
@@ -63,11 +64,11 @@ class Receivers:
         self._settings = node.delivery
         self._repaired = repaired
         self._loop = asyncio.get_running_loop()
-        #: By member id, the one that was used longest ago first.
+        #: The keys are member ids. The least recently used receiver comes first.
         self._receivers: dict[str, Receiver] = {}
-        #: Calls that wait, in the order in which they came to.
+        #: These calls wait for records, in the order of their arrival.
         self._waiting: dict[asyncio.Future[None], None] = {}
-        #: The differences between the callers' definitions and the group's of which a caller was told.
+        #: A caller has already been warned that its definition differs from the group's in these fields.
         self._warned_fields: set[str] = set()
         self._calls = 0
         self._used_at = self._loop.time()
@@ -93,7 +94,7 @@ class Receivers:
                 full = self._look(request)
                 found = await self._again(request.request_id) or await self._take(request, access, until)
                 if found is not None:
-                    self._wake()  # there may be more, for others
+                    self._wake()  # More records may be available for other calls.
                     return self._with_notice(found)
                 now = self._loop.time()
                 if now >= until and full:
@@ -144,7 +145,7 @@ class Receivers:
                 request.max_records or 1, partial(self._read, access), self._repaired, self._host.pacer, until
             )
             if fetched is not None:
-                # The partitions of the others come first next time.
+                # Move this receiver to the end, so that the other receivers' partitions come first next time.
                 if self._receivers.get(member) is receiver:
                     self._receivers[member] = self._receivers.pop(member)
                 return await receiver.lease(request.request_id, *self._answer(receiver.session, fetched))
@@ -191,7 +192,8 @@ class Receivers:
         """
         self._check_host()
         with self._call():
-            # A restored cluster uses offsets, fences and the names of sessions again.
+            # Refuse tokens of another history, because a restored cluster reuses offsets, fences and names of
+            # sessions.
             refused: dict[str, HoldfastError] = {
                 item.text: HistoryChangedError(_OTHER_HISTORY)
                 for item in items
@@ -244,13 +246,13 @@ class Receivers:
         handled = {
             item.handled: item.text
             for item in items
-            # An extension of a settled record has crossed its own ack, which is no error.
+            # An extension of a settled record was overtaken by the record's ack, which is no error.
             if not (isinstance(item.outcome, bus_pb2.Extension) and self._is_settled(item.token))
         }
         durable: asyncio.Future[Receipt] = self._loop.create_future()
 
         def done(receipt: Receipt) -> None:
-            if not durable.done():  # the caller may have given up
+            if not durable.done():  # The caller may have given up.
                 durable.set_result(receipt)
 
         errors = dict(self._host.live.settle_late(self._name, handled, done))
@@ -316,7 +318,8 @@ class Receivers:
             self._check(request)
             self._rejoin()
             if state.owned:
-                most = min(most, len(state.partitions.by_key) or 1)  # further ones would own nothing
+                # Further receivers would own no partition.
+                most = min(most, len(state.partitions.by_key) or 1)
         if len(welcomed) < len(self._receivers) or any(receiver.idle for receiver in welcomed):
             return False
         if len(self._receivers) < most:
@@ -378,7 +381,7 @@ class Receivers:
             self._used_at = self._loop.time()
             if not self._calls:
                 for receiver in self._receivers.values():
-                    receiver.rest()  # nobody takes what it would be given
+                    receiver.rest()  # No call is waiting for the records that the receiver would get.
 
     def _tick(self) -> None:
         """Keep idle receivers alive while calls run, and retire those that were unused for a while."""
@@ -417,7 +420,8 @@ class Receivers:
     async def _wait(self, until: float) -> None:
         future = self._loop.create_future()
         self._waiting[future] = None
-        # A batch may wait for credits. What a busy receiver waited for is over, and would keep the loop busy.
+        # Wake up when a batch stops waiting for credits. Ignore busy receivers, whose expired times would
+        # make the loop spin.
         lingers = (each.session.holder.linger_until for each in self._receivers.values() if each.idle)
         at = min([until, *(each for each in lingers if each is not None)])
         timer = self._loop.call_at(at, _end, future)

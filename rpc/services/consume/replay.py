@@ -59,9 +59,9 @@ _T = TypeVar("_T")
 _MIN_HEARTBEAT_MS = 1_000
 #: A replay that waits for the archive repeats its progress, because clients leave a silent broker after 5 s.
 _MAX_SILENCE_S = 2.0
-#: A merged replay looks up the start and the end of so many partitions before other calls get a turn.
+#: A merged replay looks up the start and the end of this many partitions before it lets other calls run.
 _PARTITIONS_PER_TURN = 64
-#: A replay that follows repeats those turns for every round, so it pauses between them.
+#: A following replay repeats those lookups in every round, so it pauses for this long between them.
 _FOLLOW_PAUSE_S = 0.002
 
 
@@ -71,14 +71,14 @@ class _Cursor:
 
     ref: PartitionRef
     offset: int
-    #: Exclusive; None: no end (follow).
+    #: Reading stops before this offset. None means that the replay follows the log without an end.
     stop: int | None
-    #: End of the log at the time of the call.
+    #: This was the end of the partition at the time of the call.
     call_end: int
     log_end: int
     #: There may be something to read now.
     pending: bool = True
-    #: The end was reached: nothing will follow, even when following.
+    #: If true, the replay has reached its end in this partition, and reads no more even if it follows.
     done: bool = False
 
     @property
@@ -97,7 +97,8 @@ class ReplayService(Service):
         super().__init__(node)
         self._settings, self._egress, self._emit = node.delivery, node.egress, node.events
         self._active = 0
-        self._alone = False  # no leader answered the last time, and none has been known since
+        # If true, no leader answered the last barrier, and no leader has been known since.
+        self._alone = False
 
     @property
     def active(self) -> int:
@@ -133,7 +134,7 @@ class ReplayService(Service):
             now_us = self._clock.wall_us()
             reading = _Reading(request, topic, self._settings, now_us, version, confirmed=confirmed)
             with self._bridge.watch(reading.keys if request.follow else ()) as watch:
-                # After the watch began, so that nothing falls between the two.
+                # Read only after the watch has begun, so that no append is missed in between.
                 try:
                     with _cut_may_lie_ahead(confirmed=confirmed):
                         await self._read(reading.start)
@@ -176,7 +177,8 @@ class ReplayService(Service):
                         reading.touch(touched or reading.keys)
                         await self._check_version(version, follows=request.follow)
 
-    # A grant that fits a pattern as if it were a name fits all names that the pattern fits.
+    # Patterns are checked like names: a grant that matches a pattern's text covers every topic that the
+    # pattern matches.
     @call(
         "EventBus/ReplayMerged", lambda request: [Need("consume", "topic", name) for name in request.topics]
     )
@@ -196,7 +198,7 @@ class ReplayService(Service):
             reading = MergedReading(request, self._settings, now_us, version, confirmed=confirmed)
             egress = self._egress.stream(context.peer())
             if request.follow:
-                # A new topic touches no partition that is watched.
+                # Also wake up when topics change, because a new topic touches no watched partition.
                 stack.callback(self._bridge.listen(lambda _: watch.wake()))
             while True:
                 await self._check_version(version, follows=request.follow)
@@ -262,7 +264,7 @@ class ReplayService(Service):
             try:
                 await bridge.barrier(min(timeout, self._settings.leader_wait))
             except (NoLeaderError, DeadlineExceededError, OutcomeUnknownError, OverloadedError):
-                # Whoever comes next does not wait for it as well.
+                # If no leader is known, later replays skip this wait.
                 self._alone = bridge.progress.leader_id is None
             else:
                 self._alone = False
@@ -381,7 +383,8 @@ class _Reading:
 
     def read(self, reader: Reader, egress: EgressStream) -> bytes | None:
         """Return the next message, or None if there is nothing to send until a partition changes."""
-        # A deleted topic's partitions go step by step, its definition at once.
+        # Check the topic's row, because a deletion removes that row at once but removes the partitions in
+        # steps.
         if topics.read(reader, self.topic.id) is None:
             raise topic_deleted(self._refs[0])
         batches: Parts = []
@@ -408,14 +411,16 @@ class _Reading:
             except (DamagedRowError, GapError):
                 if not moved:
                     raise
-                # What was read of other partitions goes first; this one is next.
+                # Send the records that were read from other partitions first. The next read begins with this
+                # partition.
                 self._turn = at
                 break
             room -= used
             rows -= looked_at
             moved = moved or cursor.offset != before
         else:
-            # A replay that only waits keeps asking for the same chunk, and so learns of its failure.
+            # Keep the turn if the replay only waits. It then asks for the same chunk again, and learns if the
+            # fetch has failed.
             self._turn += moved or self.cold is None
         caught_up = not self._caught_up and self._is_caught_up()
         if not moved and not caught_up:

@@ -138,7 +138,7 @@ class SubscribeService(Service):
                 await self._node.level.require(start.definition)
             if start.initial.HasField("cut"):
                 await self._node.level.require(start.initial)
-            # Everything the leaders before this one committed must be visible.
+            # Wait until everything that earlier leaders have committed is visible.
             await self._bridge.barrier(settings.call_timeout)
             access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
             await access.demand(self._repaired, settings.call_timeout)

@@ -51,7 +51,8 @@ class LeaderPipe:
             async for response in call:
                 with egress.sending(len(response)):
                     yield response
-                # Before the next one is read: it stays with the leader until there is room.
+                # Wait for room before reading the next response, so that the leader holds that response
+                # meanwhile.
                 await egress.turn()
         except grpc.aio.AioRpcError as error:
             raise failure(error, address, no_leader) from error

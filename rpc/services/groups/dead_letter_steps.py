@@ -143,7 +143,7 @@ class Scan:
 
     async def _select(self, page: Sequence[Found]) -> list[Found]:
         found = [each for each in page if self._access.covers(each.letter) and self._filter.fits_place(each)]
-        # The check comes before the comparison of keys and errors, or a refusal would confirm a guess.
+        # Check the permission before comparing keys and errors, or a refusal would confirm a guessed key.
         if self._reveals:
             await self._access.demand_reading(each.letter for each in found)
         return [each for each in found if self._filter.fits_content(each.letter)]

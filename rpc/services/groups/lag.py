@@ -14,8 +14,8 @@ from holdfast.rpc.services.groups.service import page_limit, page_of_groups
 from holdfast.storage import groups, journal
 from holdfast.v1 import groups_pb2
 
-#: These limit the partitions (21 us each) and the rows that one answer reads, because it reads them from one
-#: snapshot without a pause (10 ms).
+#: One answer reads at most this many partitions (21 us each) and rows, because it reads one snapshot without
+#: a pause (10 ms).
 MAX_PARTITIONS = 500
 MAX_ROWS = 5_000
 
@@ -23,7 +23,7 @@ MAX_ROWS = 5_000
 class GroupLagService(Service):
     """Serves ``GetLag`` of ``holdfast.v1.Groups``."""
 
-    #: The bounds of one answer, which holds one partition at least.
+    #: These limit one answer, but an answer always holds at least one partition.
     max_partitions = MAX_PARTITIONS
     max_rows = MAX_ROWS
 

@@ -38,7 +38,8 @@ class RedriveSteps:
         self._access = access
         self._redrive = self._new_redrive()
         self._planned: dict[Found, Planned] = {}
-        #: A full target stays closed for this call, so that no later letter overtakes a refused one.
+        #: Once a target is full, this call sends it no more dead letters, so that no later letter overtakes a
+        #: refused letter.
         self._full: dict[int, OverloadedError] = {}
 
     async def choose(self, letters: Sequence[Found], most: int) -> list[Found]:

@@ -195,7 +195,8 @@ def _checked(given: pb.ReplayDefinition) -> pb.ReplayDefinition:
         raise invalid("start", "start is missing: earliest, a time, a cut or offsets")
     Window.of(given)  # This refuses an end before the start.
     if given.where:
-        Condition(given.where)  # Compiling the condition refuses a mistake with its column.
+        # Compile the condition now, so that a syntax error is reported with its column.
+        Condition(given.where)
     patterns = {name for name in given.topics if "*" in name or "?" in name}
     names, kept_patterns = check_sources(set(given.topics) - patterns, patterns)
     _checked_rate(given.rate)

@@ -44,7 +44,8 @@ _ACTIONS = {
     groups_pb2.RESOLUTION_DISCARD: "discard record",
 }
 _GIVEN_UP = "given up by an operator"
-#: These bound the further records, the dead letters' bytes and the planning of one operation.
+#: These limit one operation's additional records, the bytes of its dead letters, and the time for planning
+#: it.
 _MAX_MORE, _MAX_BYTES, _MAX_SECONDS = 250, 512 << 10, 0.1
 
 
@@ -108,7 +109,7 @@ class ResolveRecordService(Service):
             try:
                 other = self._plan(request, offset, plan.cache)
             except HoldfastError:
-                break  # The caller gets this error when it names the record first.
+                break  # The caller gets this error from a later call that names this record first.
             batches = plan.batches + other.batches
             if sum(map(len, batches)) > _MAX_BYTES or self._clock.monotonic() > end:
                 break
@@ -163,7 +164,7 @@ class ResolveRecordService(Service):
             )
         failed = None if live is None else live.flow.retrying.get(offset)
         is_pending = failed is not None and (failed.charged or row is None)
-        # A discard needs nothing of the failure, and must work while a dead letter waits for disk space.
+        # A discard does not need the stored failure, and must work while a dead letter waits for disk space.
         if is_pending and request.resolution != groups_pb2.RESOLUTION_DISCARD:
             raise UnavailableError(f"the last failure of {named} is not stored yet; retry")
 

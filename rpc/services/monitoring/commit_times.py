@@ -13,7 +13,8 @@ from holdfast.cluster.results import Completed
 #: Each bucket of the histogram is this much wider than the one before.
 _GROWTH = 1.05
 _SHORTEST_S = 1e-5
-#: One proposal in this time is measured. That is enough for a plot, and the other proposals pay nothing.
+#: Only one proposal in this many seconds is timed. That is enough for a plot, and costs the other proposals
+#: nothing.
 _SAMPLE_INTERVAL_S = 0.01
 
 

@@ -7,9 +7,11 @@ from holdfast.errors import InvalidArgumentError, LimitExceededError
 from holdfast.v1 import monitoring_pb2 as pb
 
 MAX_REPORTS = 1_000
-#: The publishers of one topic must not crowd out the reports of all others.
+#: A topic keeps at most this many reports, so that its publishers cannot crowd out the reports of other
+#: topics.
 MAX_PER_TOPIC = 100
-#: A relay repeats its reports, so an older report belongs to a relay that has stopped or has nothing to say.
+#: A relay repeats its reports, so a report older than this is from a relay that has stopped or has nothing
+#: left to report.
 KEEP_US = 300_000_000
 MAX_NAME = 255
 _MAX_AGE = 1e11

@@ -19,10 +19,10 @@ Reading = tuple[str, str, float]
 _DAY_S = 86_400
 #: Counts cover this many minutes, as the alerts' ranges do.
 _MINUTES = 5
-#: A share of fewer deliveries says little.
+#: A share is reported only from this many deliveries on, because a smaller sample says little.
 _FEW_DELIVERIES = 20
 _JUMP_S = 0.5
-#: An observation counts for a day, unless it is named here.
+#: An observation is kept for a day, unless this table gives another number of seconds.
 _KEPT_S = {"clock_jump": 900, "backup_stopped": 7 * _DAY_S}
 _MAX_NOTES = 10_000
 
@@ -33,7 +33,8 @@ class Readings:
     def __init__(self, node: Node) -> None:
         self._node, self._clock = node, node.clock
         self._minutes: dict[int, Counter[tuple[str, str]]] = {}
-        #: The value and the monotonic time of each observation, by its name and subject; the oldest first.
+        #: This maps (name, subject) to an observation's value and monotonic time. The oldest observation
+        #: comes first.
         self._notes: dict[tuple[str, str], tuple[float, float]] = {}
         self._missed: dict[str, int] | None = None
         self._clock_offset: float | None = None
@@ -77,7 +78,8 @@ class Readings:
             self.note("clock_jump", "", offset - before)
         with self._node.store.read() as reader:
             missed = {it.name: progress_of(reader, it.name).counts.missed for it in scan_routes(reader)}
-        # A follower that catches up would take old losses for new ones.
+        # Only the leader reports losses, because a follower that catches up would mistake old losses for new
+        # losses.
         if self._missed is not None and self._node.bridge.progress.role is Role.LEADER:
             for name in [name for name, count in missed.items() if count > self._missed.get(name, 0)]:
                 self.note("route_missed", name, missed[name])

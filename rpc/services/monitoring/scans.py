@@ -24,11 +24,12 @@ _T = TypeVar("_T")
 
 #: A scan of at most this many rows is repeated for every caller.
 FREE_ROWS = 200
-#: A larger scan is used for this long per row. A row takes about 30 us, so scans take 0.6 % of a core.
+#: A larger scan is reused for this long per row. Reading a row takes about 30 us, so scans take 0.6 % of a
+#: core.
 SECONDS_PER_ROW = 0.005
 #: Rates are measured over at least this long, once a broker has run for so long.
 _RATE_SECONDS = 10.0
-#: Topics or groups that are read from one snapshot, before other work runs.
+#: A scan reads this many topics or groups from one snapshot, and then lets other tasks run.
 _STEP = 50
 
 
@@ -90,7 +91,8 @@ class Scanner(Generic[_T]):
         self.as_of_us = 0
         self._index = -1
         self._at = self._scanned_at = 0.0
-        #: Earlier totals with their times. Rates count from the first, until the second is old enough.
+        #: These are earlier totals with their times. Rates are measured from the first item until the second
+        #: is old enough.
         self._earlier: list[tuple[float, Mapping[str, int]]] = []
         self._scanning = asyncio.Lock()
 

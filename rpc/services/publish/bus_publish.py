@@ -197,7 +197,7 @@ class PublishService(Service):
             self._admission.streams -= 1
             reader.cancel()
             for entry in stream.take_all():
-                # The operations go on to commit; only their answers are dropped.
+                # The operations will still be committed. Only their answers are dropped.
                 self._admission.leave(entry.size)
 
     def _wants_reservations(self, incoming: Incoming, stream: StreamWindow) -> bool:
@@ -231,7 +231,7 @@ class PublishService(Service):
         raw = await incoming.next(stream)
         if raw is None:
             return False
-        # The size is capped, because only the refusal of an oversized request is kept.
+        # Cap the size, because an oversized request is dropped and only its refusal is kept.
         size = min(len(raw), self._limits.max_inflight_bytes)
         await stream.room_for(size)
         await incoming.admit(size)
@@ -273,7 +273,8 @@ class PublishService(Service):
         if message.records or message.batches or request.batches:
             raise invalid("reserve_bytes", "a reservation must not have records")
         self._check_size(message.reserve_bytes)
-        # Answers keep their order, so the capacity would lie unused until the earlier requests are answered.
+        # Wait for the earlier requests first. Answers are sent in order, so reserved capacity would be unused
+        # until then.
         await stream.room_for(message.reserve_bytes, 0)
         ticket = await self._admit(message, message.reserve_bytes, entry, incoming, stream)
         incoming.urgent = ticket.priority is Priority.CRITICAL

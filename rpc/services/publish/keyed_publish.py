@@ -21,9 +21,10 @@ from holdfast.rpc.node.status import invalid
 from holdfast.storage.marks import NO_DIGEST
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2
 
-#: A key is an identifier; longer ones are somebody's payload.
+#: An idempotency key has at most this size, because it is an identifier and not a payload.
 MAX_KEY_BYTES = 256
-#: Records of a request that has keys: each costs an entry's apply two rows and their look-ups.
+#: A request with keys has at most this many records, because each record needs two rows and their lookups
+#: when it is applied.
 MAX_RECORDS = 1000
 
 _T = TypeVar("_T")
@@ -81,13 +82,14 @@ class KeyedPublish:
     ) -> None:
         self._topic_id = topic_id
         self._schema_revision = schema_revision
-        #: The digests of invalid records that have passed the schema only as repeats.
+        #: These digests belong to invalid records that passed the schema check only because they are
+        #: duplicates.
         self.invalid_repeats: Collection[bytes] = ()
         self._places: list[Placement | None] = [None] * len(keys)
         self._acks: Sequence[bus_pb2.PartitionAck] = ()
         digests = [digest_of(topic_id, key) if key else NO_DIGEST for key in keys]
         first: dict[bytes, int] = {}
-        #: A record whose key another one of the request has -> that one.
+        #: This maps each record that repeats a key within the request to the first record with that key.
         self._follows: dict[int, int] = {}
         for number, digest in enumerate(digests):
             if digest != NO_DIGEST and first.setdefault(digest, number) != number:
@@ -123,7 +125,8 @@ class KeyedPublish:
     def append(self) -> tuple[log_pb2.AppendOp, list[bytes]]:
         """Return the append that stores the remaining records, and its batches."""
         append = log_pb2.AppendOp(topic_id=self._topic_id, batches=[part.facts for part in self._parts])
-        # Without a revision, the log refuses an invalid record whose key has expired since the check.
+        # If such a duplicate is present, omit the schema's revision. The log then refuses the record if its
+        # key has expired meanwhile.
         digests = (each for part in self._parts for each in part.digests)
         if not self.invalid_repeats or not any(each in self.invalid_repeats for each in digests):
             append.schema_revision = self._schema_revision

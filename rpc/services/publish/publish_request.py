@@ -313,7 +313,7 @@ class PublishEncoder:
                 raise unknown_partition(topic, request.partition)
             return [request.partition] * len(keys)
         if request.producer_id:
-            # Sequences count per partition, so a retry has to hit the same one.
+            # Sequence numbers count per partition, so a retry must go to the same partition.
             raise invalid("partition", "records with a producer_id need the partition they go to")
         turn = (next(self._turn) if keyless is None else keyless) % partitions
         return [partition_for(key, partitions) if key else turn for key in keys]

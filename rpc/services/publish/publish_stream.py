@@ -72,9 +72,10 @@ class Incoming:
 
     async def next(self, flow: StreamWindow) -> bytes | None:
         """Read a request, or return None at the end of the stream. The caller then calls ``admit``."""
-        # After a refusal the next request may come late: no room is kept for it.
+        # Reserve no room after a refusal, because the next request may come much later.
         if self._admission.crowded and flow.refusal is None:
-            # Wait for the stream's share before reserving, as a client that awaits answers sends nothing.
+            # Wait for the stream's share before reserving room, because a client that waits for answers sends
+            # nothing.
             await flow.room_for(self._expected, self._admission.share)
             if self._expected:
                 await self._keep_room()

@@ -11,7 +11,7 @@ from holdfast.common.trace_context import TraceContext, is_sampled, sampled_cont
 from holdfast.rpc.node.events import TracedPublish
 from holdfast.v1 import bus_pb2
 
-#: Traces of one request that count.
+#: At most this many traces of one request are recorded.
 MOST = 64
 
 _PartitionAndOffset = tuple[int | None, int]
@@ -82,7 +82,8 @@ def _place(item: bus_pb2.RecordTrace, response: bus_pb2.PublishResponse | None) 
     """Return partition and offset of the first of some records."""
     if response is None:
         return _NOWHERE
-    if response.positions:  # of plain records
+    # A response has positions only if the request had plain records instead of batches.
+    if response.positions:
         if item.index >= len(response.positions):
             return _NOWHERE
         position = response.positions[item.index]

@@ -19,7 +19,8 @@ from holdfast.storage import marks, producers
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, records_pb2
 
-#: A result names at most so many invalid records. The client learns of the others when it sends the rest.
+#: A result names at most this many invalid records. The client learns of the others when it sends the
+#: remaining records.
 MAX_INVALID_RECORDS = 1_000
 _SLICE_RECORDS, _SLICE_BYTES = 64, 256 << 10
 
@@ -125,7 +126,8 @@ class SchemaCheck:
         return schema.validator.accepts_all(values)
 
     def _spend(self, work: int) -> None:
-        # The work is an upper estimate, so the pacer's rest after a large overdraft would be far too long.
+        # Cap the charge, because the work is an upper estimate and a large overdraft would make the pacer
+        # rest far too long.
         self._pacer.spend(min(work, TURN_WORK))
 
     async def _refusal(self, schema: TopicSchema, batch: _Batch, position: int) -> SchemaError | None:
@@ -163,7 +165,8 @@ def stream_error(first: InvalidRecord, request: bus_pb2.PublishRequest, records:
     """Return the error for a stream's request of so many records."""
     if request.takes_invalid_records or records == 1:
         return first.error
-    # Clients up to release 0.4 halve a batch only for this error. Any other would fail its valid records too.
+    # Clients up to release 0.4 split a batch only after this error. Any other error would also fail the
+    # batch's valid records.
     return RecordTooLargeError(first.error.message, metadata=first.error.metadata)
 
 

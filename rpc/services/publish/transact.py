@@ -50,10 +50,11 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
 
 PATH = f"/{bus_pb2.DESCRIPTOR.services_by_name['EventBus'].full_name}/Transact"
-#: The most transactions in one request of ``TransactMany``.
+#: One request of ``TransactMany`` holds at most this many transactions.
 MAX_SHARED = 256
 
-#: Records are not the caller's to consume: not any more, it may be, for an earlier call has done it.
+#: These errors mean that the caller may not consume the records, possibly because its earlier call has
+#: already done so.
 _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError)
 
 
@@ -65,7 +66,7 @@ class TransactService(Service):
         self._admission, self._leader = node.admission, node.leader
         self._limits, self._state, self._emit = node.limits, node.state_limits, node.events
         self._encoder = PublishEncoder(node.limits, node.clock)
-        #: Ids of the transactions that this node proposes.
+        #: This counts the proposals in flight on this node for each transaction id.
         self._under_way = Counter[bytes]()
 
     @call("EventBus/Transact", Free.SERVICE, raw=True)
@@ -81,18 +82,18 @@ class TransactService(Service):
             timeout = self._default_timeout if left is None else left
             return await self._transact(raw, context, timeout)
         except RemoteStatusError as error:
-            del raw  # see abort
+            del raw  # `abort` explains why the request is freed first.
             await error.pass_on(context)
-            raise AssertionError("abort returned") from None  # it always raises
+            raise AssertionError("abort returned") from None  # `pass_on` always raises.
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            del raw  # see abort
+            del raw  # `abort` explains why the request is freed first.
             await abort(context, error)
 
     @call("Delays/Transact", Free.SERVICE, raw=True)
     async def transact_with_delays(self, raw: bytes, context: Context) -> bytes:
         """Serve ``transact`` under a name that older brokers refuse, because they would ignore its delays."""
         answer = self.transact(raw, context)
-        del raw  # see abort
+        del raw  # `abort` explains why the request is freed first.
         return await answer
 
     @call("EventBus/TransactMany", Free.SERVICE)
@@ -106,7 +107,8 @@ class TransactService(Service):
         results = asyncio.Queue[bus_pb2.TransactOutcome](left)
 
         async def serve(index: int, shared: bus_pb2.SharedTransaction) -> None:
-            # Otherwise a grant that one transaction loses would end the call for all of them.
+            # Detach this transaction from the call's permissions, or a grant that it loses would end the call
+            # for all transactions.
             HELD.set(None)
             result = bus_pb2.TransactOutcome(index=index)
             timeout = shared.timeout_ms / 1000 or self._default_timeout
@@ -186,7 +188,8 @@ class TransactService(Service):
         rows: dict[str, TopicRow] = {}
         claims: list[SessionClaim] = []
         ticket: Ticket | None = None
-        # What the claims are told when this call itself is cancelled: the operation goes on.
+        # The claims get this outcome if the call is cancelled, because the operation continues without the
+        # caller.
         outcome: HoldfastError | None = OutcomeUnknownError("the caller did not wait for the answer")
         try:
             try:
@@ -215,8 +218,8 @@ class TransactService(Service):
             if response.repeated_call:
                 if ticket is not None:
                     ticket.refund()
-                # An earlier call has settled them. Could they be claimed all the same, they are open again:
-                # somebody has set the group's position since.
+                # An earlier call of this transaction has settled the records. If they could still be claimed,
+                # a seek has reopened them since.
                 outcome = AlreadySettledError("an earlier call of this transaction has settled them")
                 for claim in claims:
                     claim.renounce()
@@ -280,7 +283,7 @@ class TransactService(Service):
     async def _propose(
         self, transaction: Transaction, ticket: Ticket, claims: list[SessionClaim], deadline: float
     ) -> bus_pb2.TransactResponse:
-        # Only the leader that leased the records may have them settled: another one has leased them anew.
+        # Only the leader that leased the records may settle them, because a later leader leases them again.
         term = claims[0].term if claims else 0
         done = await ticket.commit(transaction, transaction.records, _until(deadline), term)
         if done is not None:
@@ -325,7 +328,7 @@ class TransactService(Service):
             if all(name in rows for name in written_topics(request)):
                 with suppress(HoldfastError):
                     return _recall(reader, Transaction(request, rows, (), self._encoder, self._state), result)
-        # Which of the records is where cannot be worked out any more.
+        # The positions of the single records can no longer be determined.
         response = bus_pb2.TransactResponse(appends=result.appends, repeated_call=True, delays=result.delays)
         name_outcomes(response, request)
         return response
@@ -358,7 +361,7 @@ def _priority(topics: Iterable[TopicRow | None]) -> Priority:
 def _recall(
     reader: Reader, transaction: Transaction, result: log_pb2.TransactResult
 ) -> bus_pb2.TransactResponse:
-    # Whether a mark's time is over matters to new records only.
+    # Pass time 0 so that expired marks are found too, because expiry matters only for new records.
     return transaction.recalled(result, lambda topic_id, digest: marks.read(reader, topic_id, digest, 0))
 
 
@@ -386,7 +389,8 @@ def _settle_places(
         settle.flows.add(
             topic_id=topic_id,
             partition=place.partition,
-            # Without an owner still the present one: a seek in between fences this out.
+            # Use the present fence if the caller names none, so that a seek in the meantime gets this
+            # transaction refused.
             fence=place.fence or flow.fence,
             base=place.base,
             runs=place.runs,

@@ -16,10 +16,11 @@ from holdfast.rpc.services.publish.publish_request import PublishEncoder, TopicF
 from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: How long a repeat is given the first answer, in milliseconds: longer than the SDK repeats one by itself.
+#: A repeated call gets the first call's answer for this many milliseconds, which is longer than the client
+#: retries.
 KEEP_MS = 60_000
 
-#: Where the record of an idempotency key lies: by topic id and digest.
+#: This function finds the stored record of an idempotency key, by topic id and digest.
 Find = Callable[[int, bytes], Mark | None]
 
 
@@ -88,10 +89,11 @@ class Transaction:
         self._consume = consume
         self._unleased = any(item.places for item in request.consume)
         self._topics = [topics[item.topic] for item in request.appends]
-        # A repeat has to put records without a key where the first call did.
+        # Derive the partition from the transaction's id, because a repeated call must put records without a
+        # key where the first call did.
         keyless = xxhash.xxh3_64_intdigest(self._id)
         self.keyed: list[KeyedPublish] = []
-        #: Of each topic, whether the caller is told the place of each record.
+        #: This says for each topic whether the response lists the place of each record.
         self._placed: list[bool] = []
         for item, topic in zip(request.appends, self._topics, strict=True):
             self.keyed.append(encoder.keyed(as_publish(item), topic, keyless=keyless))
