@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-#: An upper bound of the bytes that describe a moved batch in its new entry. With a lower number, the entry of
-#: a move could itself seem worth freeing, and its batches would move for ever.
-#: It decides replicated rows, so a change needs a new feature level.
+#: Describing a moved batch in its new entry takes at most this many bytes. With a lower number, the new entry
+#: could itself seem worth freeing, and its batches would move forever. The number affects replicated rows, so
+#: a change needs a new feature level.
 BATCH_OVERHEAD = 192
 
 
@@ -53,7 +53,7 @@ class ChunkRow(msgspec.Struct, frozen=True, gc=False):
         return f"topic {topic_name or self.topic_id!r} partition {self.partition} {offsets}"
 
 
-_Bytes = bytes  # PartitionState has a field of that name
+_Bytes = bytes  # This alias is needed because PartitionState has a field named ``bytes``.
 
 
 class IndexRow(msgspec.Struct, frozen=True, gc=False):
@@ -62,7 +62,7 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
     base_offset: int
     count: int
     log_index: int  # The index of the log entry that holds the batch's bytes.
-    position: int  # byte offset within the journal row's value
+    position: int  # This is the batch's byte offset within the value of the journal's row.
     length: int
     append_time_us: int
     min_timestamp_us: int
@@ -71,14 +71,15 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
     check: int = 0  # The lower half of the batch's XXH3-128, or 0 in rows of format 1.
     topic_id: int = 0
     partition: int = 0
-    appended_at: int = 0  # log index of the entry that appended it
-    digest_before: _Bytes = (
-        b""  # The partition's digest before this batch. It is empty in rows of feature level 1.
-    )
+    appended_at: int = 0  # This is the index of the log entry that appended the batch.
+    # The partition's digest before this batch. It is empty in rows of feature level 1.
+    digest_before: _Bytes = b""
     changed_at: int = 0  # The log index of the row's last rewrite, or 0 if it was never rewritten.
-    removed: int = 0  # bit i is set if record i was removed, and is blank in the batch; 0 in a hole
+    # Bit i is set if record i was removed and is blank in the batch. A hole has no bits set.
+    removed: int = 0
     chunk: ChunkRow | None = None  # The chunk of an archived batch, which lies in no log entry.
-    data: _Bytes = b""  # The bytes of an archived batch. A row that outlines a whole chunk has none.
+    # These are the bytes of an archived batch. They are empty in a row that stands for a whole chunk.
+    data: _Bytes = b""
 
     @property
     def next_offset(self) -> int:

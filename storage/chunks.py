@@ -21,7 +21,7 @@ from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
 
 _VERSION = 1
-_HEADER = struct.Struct(">BIIQI")  # version, topic, partition, base offset, number of rows
+_HEADER = struct.Struct(">BIIQI")  # The fields are version, topic, partition, base offset and number of rows.
 _ROW = struct.Struct(">IIqqqqQQ17pQI")
 #: The leader packs while it serves publishes, so speed matters more than size.
 _ZSTD_LEVEL = 1

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from holdfast.storage.port import Reader, Table, Writer
 
-_KEY = struct.Struct(">II")  # topic, partition
+_KEY = struct.Struct(">II")  # The key is a topic id and a partition.
 _CLEAN = struct.Struct(">Q")
 _TOMBSTONES = struct.Struct(">Qq")
 

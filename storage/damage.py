@@ -14,7 +14,7 @@ START_OVER = (
     "the directory and restore a backup"
 )
 
-#: Tables whose rows can be taken from another replica; ``cluster/raft/repair.py`` says when.
+#: Rows of these tables can be repaired from another replica; ``cluster/raft/repair.py`` says when.
 _REPAIRABLE = frozenset((Table.JOURNAL, Table.INDEX))
 
 

@@ -124,7 +124,8 @@ class DirectoryLock:
     def stopped(self, environment: Path | None) -> None:
         """Record that the directory is no longer in use."""
         last = None if environment is None else _last_transaction(environment)
-        # After a failure the file still says "running", which does not prevent a restart in place.
+        # If this write fails, the file still says "running". That does not prevent a restart in the same
+        # directory.
         with suppress(OSError):
             self._write("" if last is None else f"stopped {last}")
             flush_file(self._file)

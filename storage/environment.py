@@ -38,7 +38,8 @@ DAMAGE = (
     lmdb.VersionMismatchError,
 )
 
-#: This program reads every page in use. A compacting copy reads the free list too, but not large values.
+#: This program reads every page that is in use. It makes a compacting copy, which also reads the free list,
+#: and it scans the large values that the copy skips.
 _READ_ALL = """
 import lmdb, os, sys
 env = lmdb.open(sys.argv[1], readonly=True, lock=False, max_dbs=len(sys.argv))
@@ -70,7 +71,8 @@ class Environment:
         self._closed = False
         try:
             path.mkdir(parents=True, exist_ok=True)
-            # This comes first, because closing any descriptor of a file releases LMDB's locks on that file.
+            # Do this before opening the environment, because closing any descriptor of a file releases LMDB's
+            # locks on that file.
             for name in ("data.mdb", "lock.mdb"):
                 inherit_owner(path / name, within=path.parent, create=True)
             self.env: lmdb.Environment = lmdb.open(
@@ -101,7 +103,8 @@ class Environment:
         file = self.path / "data.mdb"
         if file.stat().st_size >= (self.env.info()["last_pgno"] + 1) * self.env.stat()["psize"]:
             return
-        # A sound file can be short too, because LMDB never writes pages that one transaction takes and frees.
+        # An intact file can be short too, because LMDB never writes pages that one transaction both allocates
+        # and frees.
         command = [sys.executable, "-c", _READ_ALL, str(self.path), *(table.value for table in Table)]
         status = subprocess.run(command, capture_output=True, check=False).returncode
         # Other signals come from outside, as when a service is stopped, and say nothing about the file.
@@ -114,7 +117,8 @@ class Environment:
         with self.env.begin() as txn:
             found = set(txn.cursor().iternext(values=False)) - {EPOCH}
         known = {table.value.encode() for table in Table}
-        # An older release has fewer tables and a newer one has more, but none has both.
+        # Unknown tables together with missing tables mean damage, because another release has either fewer or
+        # more tables.
         if found - known and known - found:
             self.env.close()
             raise StorageError(f"the list of tables in {self.path} is damaged; {START_OVER}")

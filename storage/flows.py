@@ -21,7 +21,7 @@ _RESTART = struct.Struct(">Qq")
 _DISCARDED = struct.Struct(">qq")
 #: From feature level 7 on, this may follow the discarded range.
 _LOST = struct.Struct(">q")
-#: From feature level 8 on, up to this many ranges of lost records may follow that offset.
+#: From feature level 8 on, up to this many ranges of lost records may follow ``lost_below``.
 MAX_LOST_RANGES = 256
 
 
@@ -41,9 +41,10 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     #: The parked records that were discarded since the last seek lie in this range of offsets.
     discarded_first: int = 0
     discarded_end: int = 0
-    #: Since the last seek, members have died or fallen silent only with records below this offset.
+    #: Since the last seek, every record whose member died or fell silent lies below this offset.
     lost_below: int = 0
-    #: Which records those are: the first offset and the end of each range. Empty means all of them.
+    #: These ranges narrow down the lost records. First offsets and ends alternate, and an empty tuple means
+    #: all records below ``lost_below``.
     lost: tuple[int, ...] = ()
 
 

@@ -189,5 +189,5 @@ def digest(r: Reader) -> bytes:
 
 def _add_held(w: Writer, group: str, n: int) -> None:
     row = read(w, group) or GroupRow()
-    # A recreated group has not counted the offsets that ``forget`` left behind, so the count stops at 0.
+    # The count stops at 0, because a recreated group has not counted the offsets that ``forget`` left behind.
     write(w, group, GroupRow(max(row.held + n, 0), row.generation, row.definition))

@@ -38,27 +38,28 @@ class EntryKind(IntEnum):
     STRIPPED = 5
 
 
-# Row value: CRC-32C, term, kind, then the command. The CRC covers the command,
-# then index, term and kind, so that a row in the wrong place is found out too.
+# A row's value holds a CRC-32C, the term, the kind and the command. The CRC covers the command, index, term
+# and kind, so it also detects a row under the wrong key.
 ROW_LAYOUT = struct.Struct(">IQB")
 _SEAL = struct.Struct(">QQB")
 _U64 = struct.Struct(">Q")
 _STAMP = struct.Struct(">Qq")
 _BASE = struct.Struct(">QQ")
 
-#: Bytes before the command in a row's value.
+#: This many bytes precede the command in a row's value.
 ROW_HEADER = ROW_LAYOUT.size
 _CRC = struct.Struct(">I")
 _TERM_AND_KIND, _COMMAND = slice(_CRC.size, ROW_HEADER), slice(ROW_HEADER, None)
 
-_VOTE = b"raft.vote"  # term, then the node voted for
+_VOTE = b"raft.vote"  # The value is the term, followed by the node that got the vote.
 _COMMIT = b"raft.commit"
 _APPLIED = b"raft.applied"
 _BASE_KEY = b"raft.base"
 _RUNS = b"raft.runs"  # The first index and the term of each run of equal terms in the live log.
 _SWEPT = b"raft.swept"  # Unreferenced rows have been deleted up to this index.
 _VACUUMED = b"raft.vacuumed"  # The files hold no bytes of records removed up to this index.
-_STAMP_KEY = b"raft.stamp"  # an applied index, then the time of the newest command up to it
+# The value is an applied index, and the time of the newest command up to that index.
+_STAMP_KEY = b"raft.stamp"
 DAMAGE_KEY = b"raft.damage"  # The error for damage that no replica can repair.
 #: The keys in META that describe the log. They become invalid when the log is replaced.
 META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY, DAMAGE_KEY))
@@ -182,7 +183,8 @@ def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
             yield key, verified_value(r, key)
             break
         yield row
-    # Look up the rest one by one, because the scan might now copy many unreferenced entries.
+    # Look up the remaining entries one by one, because from here on a scan might copy many unreferenced
+    # entries.
     for key in wanted:
         yield key, verified_value(r, key)
 
@@ -485,7 +487,7 @@ def _read_u64(r: Reader, key: bytes) -> int:
 def _last_index(r: Reader) -> int:
     base_index = _read_base(r)[0]
     last = r.last_key(Table.JOURNAL)
-    # The rows still kept at the end of the table may all be below the base.
+    # The table's last key is not always the log's end, because all remaining rows may lie below the base.
     if last is not None and len(last) != _U64.size:
         raise damaged_table(Table.JOURNAL)
     return base_index if last is None else max(base_index, _U64.unpack(last)[0])

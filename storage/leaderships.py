@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from holdfast.storage.port import Reader, Table, Writer
 
-#: The table must fit into a handshake, beside its other fields.
+#: Only this many leaderships are kept, because they must fit into a handshake together with its other fields.
 MAX_LEADERSHIPS = 128
 
 _KEY = b"leaderships"

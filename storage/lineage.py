@@ -14,12 +14,13 @@ from holdfast.storage.port import Reader, Table, Writer
 from holdfast.storage.topics import TopicRow
 
 # The rows share the table of erasures, and have empty values.
-_SOURCE = b"c"  # the receiving topic's id, the source's name
-_LETTERS, _AFTER_LETTERS = b"l", b"m"  # the receiving topic's id
-_FULL, _AFTER_FULL = b"a", b"b"  # the id of a receiving topic that has the source ANY_TOPIC
+_SOURCE = b"c"  # The receiving topic's id and the source's name follow.
+_LETTERS, _AFTER_LETTERS = b"l", b"m"  # The receiving topic's id follows.
+_FULL, _AFTER_FULL = b"a", b"b"  # The id of a topic that has the source ANY_TOPIC follows.
 _KEY = struct.Struct(">cI")
 
-#: A topic with more sources gets the source ``ANY_TOPIC``, so an erase of any topic names it.
+#: A topic with more sources than this gets the source ``ANY_TOPIC``, so an erase of any topic reports that it
+#: may hold copies.
 MAX_SOURCES = 256
 ANY_TOPIC = "*"
 

@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 DEFAULT_MAP_SIZE = 1 << 40
 
 
-#: The attempts to begin a read. An attempt fails only if the writer commits during it.
+#: A reader tries this often to begin a read. An attempt fails only if the writer commits during it.
 _TRIES = 1000
 
 
@@ -293,8 +293,8 @@ class LmdbStore:
             self._housing.switch(side.environment.path)
             side.in_use()
         except BaseException as error:
-            # A restart may open the old environment or the new one: neither may
-            # be written or removed by this process any more.
+            # A restart may open either the old or the new environment, so this process must no longer write
+            # or remove either.
             self._side.fail(f"installing a snapshot failed; end the process and start again: {error}")
             raise
         self._side.close()

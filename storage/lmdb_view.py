@@ -29,8 +29,8 @@ class View(Reader):
     __slots__ = ("_buffers", "_cursor", "_dbs", "_get", "_stat")
 
     def __init__(self, txn: Any, dbs: dict[Table, Database], *, buffers: bool = True) -> None:
-        # With `buffers`, `txn` hands out memoryviews, so that a slice of a large
-        # value copies that slice only. None of them leaves this class.
+        # With `buffers`, `txn` returns memoryviews, so that reading a slice of a large value copies only that
+        # slice. No memoryview leaves this class.
         self._buffers = buffers
         self._dbs = dbs
         self._get = txn.get

@@ -259,7 +259,8 @@ class WriteSide:
         """
         commits = self.commits
         if self._counted[0] != commits:
-            # Cache the earlier commit count, so that a concurrent commit invalidates the result.
+            # Cache the commit count from before the measurement, so that a concurrent commit invalidates the
+            # result.
             self._counted = (commits, _used_pages(self.environment))
         return self._counted[1]
 

@@ -16,7 +16,7 @@ _FIXED = 1
 _HAS_LEASE = 2
 _HAS_TOPICS = 4
 
-#: Longest member id, and longest name kept, in bytes of UTF-8.
+#: A member's id and its stored name each have at most this many bytes of UTF-8.
 MAX_MEMBER_BYTES = 64
 MAX_NAME_BYTES = 200
 
@@ -29,7 +29,8 @@ class MemberRow(msgspec.Struct, frozen=True, gc=False):
     grace_ms: int  # The member stays in the group for this long after its stream has ended.
     joined_at_us: int
     lease: bytes = b""  # A receiver's `StoredLease` follows the name, from format 10 on.
-    topics: tuple[str, ...] = ()  # A handler has no lease here, and its topics and patterns follow instead.
+    # A handler's row has no lease. Its topics and patterns follow the name instead.
+    topics: tuple[str, ...] = ()
 
 
 def cut_name(name: str) -> str:

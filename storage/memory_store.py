@@ -34,7 +34,7 @@ class _Rows:
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}
         self.keys: list[bytes] = []
-        self.pins = 0  # open readers that see this object
+        self.pins = 0  # This many open readers see this object.
 
     def clone(self) -> _Rows:
         twin = _Rows()
@@ -193,12 +193,12 @@ class MemoryStore:
         self._tables = _empty()
         self._undo: _Undo = []
         self._shown: _Undo = []  # Readers see these changes, but they are not durable.
-        self._touched: set[Table] = set()  # tables the open transaction changed
-        self._before: _Tables = {}  # see _shown_view
+        self._touched: set[Table] = set()  # The open transaction has changed these tables.
+        self._before: _Tables = {}  # ``_shown_view`` explains this field.
         self._unsynced: _Undo = []
         self._size = 0
         self._committed_size = 0
-        self._broken: str | None = None  # why the open transaction cannot be committed
+        self._broken: str | None = None  # This says why the open transaction cannot be committed.
         self._closed = False
         self._writer = _MemoryWriter(self)
         # Readers may run on other threads than the writer. A pinned table never changes, so only pinning
@@ -412,7 +412,7 @@ class MemoryStore:
             self._check_open()
             if self.dirty:
                 raise StorageError("cannot install a snapshot: the open transaction has changes")
-            # In place, because the writer's view shares the dict.
+            # Update the dict in place, because the writer's view shares it.
             self._tables.update(other._tables)
             self._unsynced.clear()
             self._size = self._committed_size = other._size

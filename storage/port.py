@@ -59,8 +59,8 @@ class Table(Enum):
     CHUNKS = "chunks"  # archive.py: topic, partition, next offset -> where archived batches lie
     ARCHIVE = "archive"  # archive.py: the location and its objects; like CHUNKS, empty below feature level 5
 
-    # Enum hashes by name in Python code; members are singletons, and every
-    # store operation looks a table up in a dict.
+    # Hash by identity for speed. Enum's own hash runs Python code, and every store operation looks up a table
+    # in a dict.
     __hash__ = object.__hash__
 
 
@@ -71,7 +71,8 @@ MAX_KEY_BYTES = 511
 class Reader(Protocol):
     """Reads a consistent view of the store. Results are copies, and never refer to the memory map."""
 
-    #: Where archived rows come from. With None, as in every writer, each chunk appears as one batch.
+    #: This function supplies archived rows. If it is None, as in every writer, each chunk appears as one
+    #: batch.
     chunks: ChunkSource | None = None
 
     def get(self, table: Table, key: bytes) -> bytes | None: ...

@@ -13,12 +13,13 @@ import msgspec
 from holdfast.errors import StorageError
 from holdfast.storage.port import Reader, Table, Writer
 
-_KEY = struct.Struct(">IIQ")  # topic, partition, producer
+_KEY = struct.Struct(">IIQ")  # The key is a topic id, a partition and a producer id.
 _PARTITION = struct.Struct(">II")
 _HEAD = struct.Struct(">IqqB")
 _RECENT = struct.Struct(">QIQq")
 
-#: Batches remembered per producer and partition: the most a producer may have in flight.
+#: The store remembers this many batches per producer and partition, so a producer may have at most this many
+#: in flight.
 MAX_RECENT = 8
 
 # Python 3.11 is slow to look up a member of an enum, and every appended batch needs this one.
@@ -31,7 +32,7 @@ _ALL_BUT_ONE = (MAX_RECENT - 1) * _RECENT.size
 _EXPIRY_CURSOR = b"\x00"
 _FIRST = bytes(_KEY.size)
 
-#: (base sequence, record count, base offset, append time in microseconds)
+#: This holds a batch's base sequence, record count, base offset and append time in microseconds.
 RecentBatch = tuple[int, int, int, int]
 
 

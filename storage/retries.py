@@ -48,10 +48,13 @@ class RetryRow(msgspec.Struct, frozen=True):
     state: State
     due_us: int  # The log time before which the record is not delivered.
     first_failed_us: int
-    lane: int = 0  # hash of the record's key
-    errors: tuple[tuple[int, str], ...] = ()  # (stamped time, text), oldest first
+    lane: int = 0  # This is the hash of the record's key.
+    # Each error has its log time and its text. The oldest error comes first.
+    errors: tuple[tuple[int, str], ...] = ()
     traceback: str = ""  # The traceback of the last error.
-    width: int = 0  # A member may hold a suspect among this many. With 0, it runs alone in its process.
+    # A member may hold this many records including this suspect. With 0, the suspect runs alone in its
+    # process.
+    width: int = 0
     is_postponed: bool = False  # The member asked for a wait, as ``RetryLater`` does.
 
 

@@ -142,7 +142,7 @@ def is_current(r: Reader, key: bytes, value: bytes, *, applied_here: int, applie
     """
     row = partitions.decode_row(key, value)
     if row is None:
-        return True  # It is no row of a partition, so no rewrite has changed it.
+        return True  # This row does not describe a batch, so no rewrite has changed it.
     if row.changed_at > applied_here:
         return False
     try:

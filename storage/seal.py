@@ -19,10 +19,10 @@ import xxhash
 from holdfast.storage.damage import damaged_row
 from holdfast.storage.port import Table
 
-#: Bytes a seal adds to a value.
+#: A seal is a checksum of this many bytes at the end of a value.
 SEAL_BYTES = 4
 
-#: What the hash starts from, by table.
+#: Each table's checksums start from a different seed.
 SEED: dict[Table, int] = {table: zlib.crc32(table.value.encode()) for table in Table}
 
 seal = xxhash.xxh32_digest

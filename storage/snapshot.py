@@ -33,15 +33,16 @@ _READS = frozenset(range(1, STREAM_VERSION + 1))
 
 _MAGIC = b"HFSNAP\x00\x01"
 _FRAME = struct.Struct(">II")
-_ROW = struct.Struct(">BHI")  # table, length of key, length of value
-_HEAD = struct.Struct(">BIQQ")  # kind, format version, last index, last term; then the cluster id
+_ROW = struct.Struct(">BHI")  # The fields are the table, the key's length and the value's length.
+# The fields are kind, format version, last index and last term. The cluster id follows.
+_HEAD = struct.Struct(">BIQQ")
 _ROWS = b"R"
-_TAIL = struct.Struct(">BQ")  # kind, number of rows
+_TAIL = struct.Struct(">BQ")  # The fields are the kind and the number of rows.
 _KIND_HEAD = ord("H")
 _KIND_ROWS = _ROWS[0]
 _KIND_TAIL = ord("T")
 
-# Numbers are part of the stream's format: never reused.
+# These numbers are part of the stream's format, so they are never reused.
 TABLE_NUMBERS: dict[Table, int] = {
     Table.JOURNAL: 1,
     Table.INDEX: 2,
@@ -80,7 +81,7 @@ _TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 CHUNK_BYTES = 1 << 20
 #: A frame larger than this is refused before it is buffered.
 _MAX_FRAME = 1 << 28
-#: Received bytes per commit into the fresh environment.
+#: The importer commits the new environment whenever it has received this many more bytes.
 _COMMIT_BYTES = 8 << 20
 
 
@@ -330,7 +331,7 @@ class Importer:
     def _note_written(self, staged: Staged, size: int) -> None:
         self._uncommitted += size
         if self._uncommitted >= _COMMIT_BYTES:
-            # Bounds the memory of the open transaction.
+            # Commit now, to limit the memory of the open transaction.
             staged.commit()
             self._uncommitted = 0
 

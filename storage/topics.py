@@ -15,7 +15,8 @@ from holdfast.storage.port import Reader, Table, Writer
 # Fields of later releases follow after a zero byte, unless they are all 0.
 # From feature level 6 on, "d" + name -> what the deleted topics of this name held.
 _DELETED = struct.Struct(">QQ")
-#: "d" rows are kept for this many deleted names. The "f" row holds the maxima of all older, dropped rows.
+#: The store keeps the "d" rows of this many deleted names. The "f" row holds the maximum values of all
+#: dropped "d" rows.
 _MAX_UNUSED_NAMES = 1000
 _FORGOTTEN = b"f"
 _ID = struct.Struct(">cI")
@@ -50,7 +51,9 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     idempotency_ttl_ms: int = 0  # With 0, the topic accepts no idempotency keys.
     priority: int = 0  # The priority's number in records.proto, where 0 is normal.
     backlog: bytes = (
-        b""  # how far groups may fall behind, see cluster/state/backlog_limits.py; empty: no limits
+        # These limits say how far groups may fall behind; see cluster/state/backlog_limits.py. Empty means no
+        # limits.
+        b""
     )
     compact_after_ms: int = 0  # With 0, the topic is not compacted.
     tombstone_ttl_ms: int = 0
@@ -128,7 +131,8 @@ def write(w: Writer, row: TopicRow) -> None:
     if known is not None and known.name != row.name:
         raise StorageError(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
     if known is None and (forgotten := w.get(Table.TOPICS, _FORGOTTEN)) and not any(deleted(w, row.name)):
-        # This name's "d" row may have been dropped. Assume so: a needless warning beats a silent gap.
+        # This name's "d" row may have been dropped. Assume that it was, because a needless warning is better
+        # than a silent gap.
         w.put(Table.TOPICS, b"d" + row.name.encode(), forgotten)
     w.put(Table.TOPICS, by_name, _U32.pack(row.id))
     w.put(

@@ -85,8 +85,8 @@ class Kind(IntEnum):
 #: Python 3.11 is slow to look up a member of an enum, and every written row needs this one.
 PUT: Final = Kind.PUT
 
-#: One row written, its seal included, or deleted: kind, table, key and value. It is a plain tuple, because a
-#: named tuple is several times slower to make.
+#: A change is one written or deleted row: kind, table, key and sealed value. It is a plain tuple, because a
+#: named tuple is several times slower to create.
 Change = tuple[Kind, Table, bytes, bytes]
 
 
@@ -180,7 +180,7 @@ class WriteAhead:
             OSError: the disk failed.
         """
         self._epoch, self._number, self._end = epoch, 0, 0
-        # No promise rests on the empty record, so a commit does not wait for its flush.
+        # Nothing depends on the empty record being durable, so a commit does not wait for its flush.
         self._write(b"")
 
     def prepare(self, epoch: int) -> None:
@@ -198,8 +198,8 @@ class WriteAhead:
             # Flush an existing file too, because its creator may have crashed before the flush.
             flush_file(self._fd)
             if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-                # Otherwise the page cache holds the file as one unit, and counts all of it as written at
-                # each flush.
+                # Drop the file from the page cache, which would otherwise hold it as one unit and count all
+                # of it as written at each flush.
                 os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
             flush_directory(self._path.parent)
             if not self._prepared.exists():
