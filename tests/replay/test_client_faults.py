@@ -20,6 +20,7 @@ from holdfast.errors import (
 )
 from tests.support.clocks import skip_time
 from tests.support.fake_bus import FakeCluster
+from tests.support.sim_stage import play
 from tests.support.waiting import eventually
 
 
@@ -221,3 +222,35 @@ async def test_a_burst_of_replays_opens_only_some_at_a_time(client, test, monkey
     records = await asyncio.wait_for(asyncio.gather(*map(anext, replays)), 20)
     await asyncio.gather(*[replay.aclose() for replay in replays])
     assert ([record.value for record in records], max(counts)) == ([b"v"] * 100, 64)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("answers", [True, False])
+def test_replays_wait_for_their_turn_as_long_as_others_are_answered(monkeypatch, answers) -> None:
+    opening, counts, read = set(), [], ResumingReplay._read
+
+    async def read_slowly(replay, call):
+        if not replay._begun:
+            opening.add(replay)
+            counts.append(len(opening))
+            await asyncio.sleep(2)
+            opening.discard(replay)
+            if not answers:
+                raise UnavailableError("no answer")
+        return await read(replay, call)
+
+    async def story(bus, _):
+        async def count():
+            return len([record async for record in bus.replay("a", timeout=3)])
+
+        await bus.publish("a", b"v")
+        async with asyncio.timeout(15 if answers else 7):
+            found = await asyncio.gather(*[count() for _ in range(20)], return_exceptions=True)
+        if answers:
+            assert (found, max(counts)) == ([1] * 20, 4)
+        else:
+            assert {type(each) for each in found} == {UnavailableError}
+
+    monkeypatch.setattr(ResumingReplay, "_read", read_slowly)
+    monkeypatch.setattr("holdfast.client.transport.connection._OPENING_AT_ONCE", 4)
+    play(story)

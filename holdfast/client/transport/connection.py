@@ -133,7 +133,7 @@ class Connection:
         #: The broker of the newest subscription. This is cleared when any subscription's stream ends.
         self.subscribed_at: Endpoint | None = None
         self.leaving = Throttle(_LEAVING_AT_ONCE)
-        self.opening = Throttle(_OPENING_AT_ONCE)
+        self.opening = Throttle(_OPENING_AT_ONCE, renews=True)
         self._preferred: Endpoint | None = None
         #: The leader that the last search found. It is cleared when a call to that leader fails.
         self._leader: Endpoint | None = None

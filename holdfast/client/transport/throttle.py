@@ -8,16 +8,28 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 
 class Throttle:
-    """Lets ``at_once`` tasks work at a time, in the order in which they came."""
+    """Lets ``at_once`` tasks work at a time, in the order in which they came.
 
-    def __init__(self, at_once: int) -> None:
+    Args:
+        renews: a task's patience begins again if other tasks have succeeded while it waited.
+    """
+
+    def __init__(self, at_once: int, *, renews: bool = False) -> None:
         self._slots = asyncio.Semaphore(at_once)
+        self._renews = renews
+        self._successes = 0
 
     @asynccontextmanager
     async def slot(self, patience: float) -> AsyncIterator[None]:
         """Wait for a free slot, and go on without one after ``patience`` seconds."""
         async with AsyncExitStack() as stack:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(patience):
-                    await stack.enter_async_context(self._slots)
+            while True:
+                successes = self._successes
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(patience):
+                        await stack.enter_async_context(self._slots)
+                        break
+                if not self._renews or successes == self._successes:
+                    break
             yield
+            self._successes += 1
