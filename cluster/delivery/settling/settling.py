@@ -103,7 +103,8 @@ class Settling:
         self.filter_failure: log_pb2.FilterFailure | None = None
         #: The group is a named replay that counts its outcomes.
         self.counts_handled = False
-        #: The redeliveries that have yet to be added to the stored counts, by cause.
+        #: These redeliveries, by cause, are not stored yet. They are counted when a lease ends, because a
+        #: leader forgets a group whose only member has died, and only a returning member reports what it held.
         self.redeliveries: Counter[str] = Counter()
         self._counts_due_at = 0.0
         self._group = group
@@ -261,11 +262,11 @@ class Settling:
         return at if self._portions else max(at, self._no_charges_until)
 
     def end_spacing(self) -> None:
-        """Limit the wait of queued changes to the usual delay, because somebody waits for them after all."""
+        """Limit the wait of queued changes to the usual delay, because a caller waits for them after all."""
         self._may_wait = False
 
     def hurry(self) -> None:
-        """Use the short delay for the queued changes, because somebody waits for them."""
+        """Use the short delay for the queued changes, because a caller waits for them."""
         self._hurried = True
 
     def _portion(self, key: PartitionKey, now: float) -> Portion:
