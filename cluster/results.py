@@ -1,4 +1,4 @@
-"""What the engine tells the rest of the broker: results, progress, status.
+"""Defines the engine's reports to the rest of the broker: results, progress and status.
 
 All are immutable and safe to hand from the engine thread to any other.
 """
@@ -20,7 +20,7 @@ from holdfast.v1 import log_pb2
 
 
 class Role(StrEnum):
-    """A voter's part in the current term."""
+    """Names a voter's role in the current term."""
 
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
@@ -28,7 +28,7 @@ class Role(StrEnum):
 
 
 class Completed(msgspec.Struct, frozen=True):
-    """The outcome of one proposal or read barrier.
+    """Holds the outcome of one proposal or read barrier.
 
     ``token`` is what the caller handed in. Exactly one of ``result`` and
     ``error`` is set for a proposal; a read barrier that succeeded has neither.
@@ -43,18 +43,17 @@ class Completed(msgspec.Struct, frozen=True):
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """Where this node stands after a turn.
+    """Describes this node's state after a turn.
 
-    ``applied_index`` is what the state machine has executed; ``visible_index``
-    (never higher) is what a store snapshot taken from now on shows: whoever reads
-    the store after a result waits for it to be reached.
-    ``touched`` names the partitions that changed and became visible since the
-    last report, ``groups`` those whose definition or positions somebody else than their
-    coordinator has changed since; ``topics_index`` is the last applied entry that may have
-    changed a topic's definition or the feature level, and ``access_index`` the last that changed grants or
-    tokens.
-    ``history`` is the id of the log's history. It is empty until this node knows it, and then changes
-    only when this node follows a promoted standby. ``fence`` says why this node serves no clients, if so.
+    Attributes:
+        applied_index: the last entry that the state machine has applied.
+        visible_index: the last entry that a new snapshot of the store shows. Wait for it before reading.
+        touched: the partitions whose changes became visible since the last report.
+        groups: the groups whose definition or positions were changed since then, not by their coordinator.
+        topics_index: the last applied entry that may have changed a topic or the feature level.
+        access_index: the last applied entry that changed grants or tokens.
+        history: the log's history id, or empty until known. It changes only by following a promoted standby.
+        fence: why this node serves no clients, or empty if it serves them.
     """
 
     applied_index: int
@@ -85,10 +84,10 @@ class StandbyLag:
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """One other voter as seen from here; ``match_index`` is known to a leader only (else 0).
+    """Describes another voter. Only a leader knows ``match_index``; on other nodes it is 0.
 
-    ``confirmed_index`` is what it has told this leader of its log; None: nothing yet.
-    ``applied_index`` is how far it has told this leader that it has applied the log.
+    ``confirmed_index`` is the last entry that the voter has confirmed to this leader, or None.
+    ``applied_index`` is the applied index that the voter last reported to this leader.
     ``lost_data`` is set for a voter that is connected, but runs on an empty or outdated data directory.
     ``silent`` is set for a voter that has not replied to this leader recently, even if its link is open.
     ``keeps_up`` is set for a learner that follows this leader closely enough to be given a vote.
@@ -107,12 +106,12 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class LevelStatus:
-    """The feature level, and what keeps it from rising.
+    """Describes the feature level, and what keeps it from rising.
 
     Attributes:
-        highest: the highest one that this node's release knows.
+        highest: the highest level that this node's release knows.
         blockers: members that hold it back, each with the reason; empty when none does.
-        rises_at_us: wall time at which the waiting time ends; 0: there is none.
+        rises_at_us: wall time at which the waiting time ends, or 0 if there is no wait.
     """
 
     level: int
@@ -127,7 +126,7 @@ class QueueTimes:
 
     Attributes:
         waited_s: waiting times of the oldest operation of each entry, before it was appended, added up.
-        entries: how many those are.
+        entries: the number of entries in that sum.
         flush_s: the fastest write to the disk lately. Operations wait that long on a broker without load.
         usual_flush_s: the median of the latest flushes, as a leader or as a follower.
     """
@@ -140,7 +139,7 @@ class QueueTimes:
 
 @dataclass(frozen=True, slots=True)
 class EngineStatus:
-    """The engine's status at one moment, for use on any thread."""
+    """Holds the engine's status at one moment, for use on any thread."""
 
     node_id: str
     role: Role
@@ -194,7 +193,7 @@ class EngineStatus:
 
 
 class ResultSink(Protocol):
-    """Where results go; ``rpc`` carries them to its event loop."""
+    """Receives the engine's results. ``rpc`` passes them to its event loop."""
 
     def deliver(self, completed: Sequence[Completed], progress: Progress) -> None:
         """Receive results and progress, on the engine thread and at most once per turn.

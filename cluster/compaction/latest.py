@@ -50,7 +50,7 @@ class LatestOffsets:
         ]
 
     def free_some(self, entries: int) -> bool:
-        """Free about so many entries, and tell whether all are freed. The map cannot be used afterwards."""
+        """Free about this many entries, and tell whether all are freed. The map cannot be used afterwards."""
         while self._shards and entries > 0:
             entries -= len(self._shards.pop())
         return not self._shards

@@ -1,4 +1,4 @@
-"""What is wrong with PySyncObj 0.3.17, where each fault is cured, and a switch for each safety cure.
+"""Lists the faults of PySyncObj 0.3.17 and where each is fixed, with a switch for each safety fix.
 
 All switches are on, always, in production. The simulator turns one off to show that its checks find the
 fault: a checker is trusted only after it has caught a planted bug. ``tests/raft/faults`` shows each fault on

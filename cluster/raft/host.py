@@ -1,4 +1,4 @@
-"""What the consensus core needs of those who drive it: a state machine, and callers to answer."""
+"""Defines the interfaces that the consensus core needs: a state machine, and a host that answers callers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from holdfast.v1 import log_pb2
 
 
 class AppliedLike(Protocol):
-    """What applying one entry gave."""
+    """Holds the results of applying one entry."""
 
     @property
     def results(self) -> list[log_pb2.OpResult]: ...
@@ -29,7 +29,7 @@ class AppliedLike(Protocol):
 
 
 class MachineLike(Protocol):
-    """The deterministic state machine. It accepts any entry, and raises only if the store fails."""
+    """Applies entries deterministically. It accepts any entry, and raises only if the store fails."""
 
     def apply(self, writer: Writer, index: int, entry: bytes, /) -> AppliedLike: ...
 
@@ -37,7 +37,7 @@ class MachineLike(Protocol):
 
 
 class Host(Protocol):
-    """What the core calls back, on the engine's thread."""
+    """Receives the core's callbacks, on the engine's thread."""
 
     def append_proposals(self, now: float) -> None: ...
 

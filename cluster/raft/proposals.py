@@ -38,7 +38,7 @@ class Proposal:
 
 
 class ProposalQueue:
-    """A bounded FIFO queue. Any thread may add proposals, and the engine's thread takes them.
+    """Queues proposals in order. Any thread may add them, and the engine's thread takes them.
 
     The bounds cover all unanswered proposals, even those already appended or forwarded. Operations other
     than publishes may exceed the bounds by an eighth, so that acks, members, transactions and topic changes

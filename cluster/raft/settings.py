@@ -12,7 +12,7 @@ MIB = 1024 * KIB
 
 @dataclass(frozen=True, slots=True)
 class EngineSettings:
-    """All bounded resources and all times of the engine."""
+    """Holds the engine's limits and timeouts."""
 
     # -- time
     heartbeat: float = 0.05

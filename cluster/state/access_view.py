@@ -1,4 +1,4 @@
-"""Grants and tokens as services read them, and the answer to whether somebody may do something."""
+"""Reads grants and tokens for the services, and decides whether an identity has a permission."""
 
 from __future__ import annotations
 

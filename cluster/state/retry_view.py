@@ -32,7 +32,7 @@ class Waiting(NamedTuple):
 
 
 class Page(NamedTuple):
-    """Records in order of their places."""
+    """Holds one page of records, ordered by their places."""
 
     found: list[Waiting]
     #: The next page begins after this place, which is always in an existing topic. It is None on the last

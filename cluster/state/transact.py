@@ -173,7 +173,7 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
 
     Raises:
         AlreadySettledError: one of the records is settled.
-        FencedError: the partition has been given to somebody else.
+        FencedError: the partition has been given to another member.
     """
     edit = open_flow(context, group, flow.topic_id, flow.partition, flow.fence)
     if edit is None:

@@ -25,7 +25,7 @@ class TokenBook:
     """Checks tokens against those that this broker knows. Use it only on the event loop.
 
     Args:
-        offline_s: after so many seconds without a leader tokens are refused, for they may have been revoked.
+        offline_s: the seconds without a leader after which tokens are refused, as they may be revoked.
         issuer: an issuer whose tokens are accepted beside those of the cluster, or None.
     """
 

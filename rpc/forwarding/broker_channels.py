@@ -39,7 +39,7 @@ _PLAIN_S = 10.0
 
 
 def insecure_channel(address: str) -> grpc.aio.Channel:
-    """A plain-text channel to another broker."""
+    """Open a plain-text channel to another broker."""
     return grpc.aio.insecure_channel(address, options=_OPTIONS)
 
 
@@ -96,7 +96,7 @@ class SecureChannels:
         return channel
 
     def fits(self, channel: grpc.aio.Channel) -> bool:
-        """Whether a channel is as it would be made now."""
+        """Tell whether a channel still has the credentials that a new channel would get."""
         made = self._made.get(channel)
         if isinstance(made, float):
             return asyncio.get_running_loop().time() < made
@@ -104,7 +104,7 @@ class SecureChannels:
 
 
 async def _accepts(address: Address) -> bool:
-    """Whether somebody listens there."""
+    """Tell whether an address accepts connections."""
     try:
         async with asyncio.timeout(_ACCEPT_S):
             _, writer = await asyncio.open_connection(address.host, address.port)

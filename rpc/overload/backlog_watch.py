@@ -197,5 +197,5 @@ class SettleRate:
         self._since, self._done, self._waiting = now, backlog.done, backlog.records
 
     def wait_s(self, records: int, now: float) -> float:
-        """Return how long the last of so many records may have to wait; 0 when that is not known."""
+        """Return how long the last of this many records may have to wait; 0 when that is not known."""
         return (1.0 + _RATE_ERROR) * records / self._best if now - self._best_at <= _RATE_KNOWN_S else 0.0

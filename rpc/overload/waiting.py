@@ -57,7 +57,7 @@ class WaitingRoom:
             self._bytes -= size
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for so many seconds.
+        """Wait for this many seconds.
 
         Raises:
             UnavailableError: the broker is stopping.

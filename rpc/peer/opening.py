@@ -42,7 +42,7 @@ class Opening:
         """Take on a connection.
 
         Args:
-            plain: TLS is not tried. Whoever calls decides that by the first byte.
+            plain: do not try TLS. On an incoming connection, the peer's first byte decides instead.
         """
         link.plain = plain or self._tls is None
         if link.inbound:

@@ -1,4 +1,4 @@
-"""The composition root: settings → store → engine → services → server.
+"""Builds a broker from its settings, in this order: store, engine, services and server.
 
 ``Broker`` can be embedded (``async with Broker(settings)``), several of them in
 one process; ``run`` is a broker process.

@@ -1,4 +1,4 @@
-"""The engine's own thread: made, run and ended there.
+"""Creates, runs and stops the engine on a thread of its own.
 
 The store's write transaction belongs to the thread that began it, so the
 engine is constructed on the thread as well, and leaves no transaction behind.
@@ -23,7 +23,7 @@ logger = logging.getLogger("holdfast.rpc.engine_thread")
 
 
 class EngineLike(EnginePort, Engine, Protocol):
-    """What the broker needs of ``cluster.engine.Engine``."""
+    """Lists the methods of ``cluster.engine.Engine`` that the broker calls."""
 
     failed: BaseException | None
 
@@ -66,7 +66,7 @@ class EngineThread:
         self.thread = threading.Thread(target=self._main, name=name, daemon=True)
 
     async def start(self) -> EngineLike:
-        """The running engine.
+        """Start the thread, and return the running engine.
 
         Raises:
             HoldfastError: it could not be made.

@@ -1,8 +1,8 @@
-"""What a broker starts as: a founder of a cluster, a member of one, or one that waits to be added.
+"""Decides whether a starting broker founds a cluster, is already a member, or waits to be added.
 
-The settings name members for the founding only; from then on they are in the log, or, at the first feature
-level, those that the directory has always been started with. A start as something else would make two
-clusters out of one, each of which acknowledges what the other lacks.
+The settings name the members only for the founding. Afterwards the log names them, or at the first feature
+level the data directory does. A start with other members would split one cluster into two, and each would
+acknowledge records that the other lacks.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def must_wait(settings: Settings, store: Store) -> bool:
 
 
 def check_start(settings: Settings, store: Store) -> None:
-    """Hold the settings against what the data directory knows of its cluster.
+    """Check the settings against what the data directory knows of its cluster.
 
     The members of a first start are remembered. Commits to the store; no engine may be using it yet.
 

@@ -14,7 +14,7 @@ _PRIORITIES = {"CRITICAL": 2, "ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:
-    """False for what gRPC reports as an error, with a traceback, when a client goes away."""
+    """Filter out the error that gRPC logs, with a traceback, when a client disconnects."""
     return not str(record.msg).startswith("ExecuteBatchError raised in core")
 
 

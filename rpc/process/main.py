@@ -1,4 +1,4 @@
-"""A broker as a process: signals, logs, the ready line, the exit status."""
+"""Runs a broker as a process, with its signals, logs, ready line and exit status."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def run(settings: Settings) -> None:
 
 
 async def _main(settings: Settings) -> bool:
-    """True when it was stopped, or removed from its cluster; False when it failed."""
+    """Run the broker. Return True if it was stopped or removed from its cluster, and False if it failed."""
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[BaseException | None] = loop.create_future()
 
@@ -188,7 +188,7 @@ def _announce(broker: Broker) -> None:
 
 
 def _ports(broker: Broker) -> str:
-    """Where clients are served, in words."""
+    """Describe the ports at which clients are served."""
     tls = broker.settings.tls
     if not tls.cert:
         return broker.client_address

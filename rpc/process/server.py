@@ -1,4 +1,4 @@
-"""The gRPC server: options, binding, and what a taken port is called."""
+"""Creates the gRPC server with its options, binds its ports, and reports a port that is in use."""
 
 from __future__ import annotations
 
@@ -66,12 +66,12 @@ URGENT = (
 
 
 def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1) -> grpc.aio.Server:
-    """A server without handlers and ports; to be made on the loop it runs on.
+    """Create a server without handlers or ports. Call this on the event loop that will run the server.
 
     Args:
-        read_ahead_bytes: what gRPC takes in of a call that nobody reads. By itself it probes how much a
-            connection carries, and holds up to 4 MiB of each.
-        ports: that will be opened.
+        read_ahead_bytes: how much gRPC buffers of a call that the broker does not read yet. By default, gRPC
+            probes the connection's bandwidth and buffers up to 4 MiB.
+        ports: the number of ports that will be opened.
     """
     quiet_grpc()
     # gRPC closes further connections at once, so a client tries another broker and this broker can still open
@@ -82,13 +82,13 @@ def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1)
 
 
 def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Iterable[str] = URGENT) -> None:
-    """Have the calls of each of these methods wait in a queue of its own; before the server starts.
+    """Give each of these methods its own queue of calls. Call this before the server starts.
 
     gRPC takes a new call out of a queue in about five turns of the event loop. With much to do in each turn,
     a few publishes in the queue hold up a status call for seconds. See also ``call_intake``.
 
     Args:
-        handlers: generic ones, that serve these methods.
+        handlers: the generic handlers that serve these methods.
     """
     known = list(handlers)
     for path in paths:
@@ -139,7 +139,7 @@ def pick_port(host: str) -> int:
 
 
 def _credentials(certificates: Certificates, *, ask: bool) -> grpc.ServerCredentials:
-    """Those of the files as they are by each handshake.
+    """Return credentials that use the current certificate files at each handshake.
 
     Args:
         ask: demand a certificate of the caller.
@@ -173,7 +173,7 @@ def _bound(address: Address, add: Callable[[], int], what: str = "") -> Address:
 
 
 def _free(address: Address) -> int:
-    """The port, or for 0 any; 0 when it is taken.
+    """Return the port if it is free, or 0 if it is in use. For port 0, return any free port.
 
     Raises:
         ConfigurationError: nobody can listen there.

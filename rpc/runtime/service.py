@@ -69,7 +69,7 @@ def call(
 
 
 class Service:
-    """Serves the calls that its methods declare. Its place is ``SERVICES`` in process/node_services.py."""
+    """Serves the calls that its methods declare. List it in ``SERVICES`` in process/node_services.py."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

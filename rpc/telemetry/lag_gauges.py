@@ -38,9 +38,8 @@ class LagGauges:
     """Reads the gauges of groups. Only one thread at a time may call it.
 
     Only the leader answers, so that a sum over nodes counts each lag once.
-    Groups with members come first, then whoever is behind. With more groups than
-    a look may read, each look goes on with the others where the last one ended:
-    those that are behind are shown from then on.
+    Groups with members come first, then groups with a lag. If one scrape cannot read all groups, the next
+    scrape continues where it ended, and any group with a lag is shown from then on.
 
     Args:
         leads: whether this node leads now.

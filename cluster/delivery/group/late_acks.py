@@ -1,7 +1,7 @@
 """Settles records that were handled under a lease which has ended, or which the leader does not know.
 
-The leader may have changed, or the record may be with somebody else by now. It was handled all the same:
-it is settled, unless the group was sent back, or its partition has moved. Then it is to be handled anew.
+The leader may have changed, or the record may be with another member by now. The record was still handled,
+so it is settled. But after a seek, or after its partition has moved, the record must be handled again.
 
 Below feature level 7, member rows store no leases. Before a planned change of leader, the records of Receive
 are then parked with a note that names the lease. While a record stays parked, the holder can also nack and
@@ -38,7 +38,7 @@ class Handled(NamedTuple):
     """Identifies a record that was handled.
 
     Attributes:
-        fence: of the partition, when the record was handed out.
+        fence: the partition's fence when the record was delivered.
         created_us: when the group was made.
         note: the error text with which its lease would have been stored.
         lease: the session and the number of that lease.

@@ -1,6 +1,6 @@
-"""Fills the free places of all handlers before any handler prefetches, in a group without owners.
+"""Fills the free slots of all handlers before any handler prefetches, in a group without owners.
 
-A handler is always sent enough records for its own free places, so this rule cannot stop a group.
+A handler is always sent enough records for its own free slots, so this rule cannot stop a group.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _LEAST_PREFETCH = 2
 
 
 class Spreading:
-    """Tracks the handlers that may have free places, by their topics, and the speed of each handler."""
+    """Tracks the handlers that may have free slots, by their topics, and the speed of each handler."""
 
     def __init__(self) -> None:
         self._free: dict[tuple[str, ...], dict[Session, None]] = {}
@@ -25,12 +25,12 @@ class Spreading:
         self._since: dict[Session, float] = {}
 
     def note_free_slots(self, session: Session) -> None:
-        """Note that a handler may have a free place again."""
+        """Note that a handler may have a free slot again."""
         if session.hello.sources and not session.holder.gone:
             self._free.setdefault(session.hello.sources, {})[session] = None
 
     def note_settle(self, session: Session, held: int, now: float, *, has_nacks: bool) -> None:
-        """Judge the speed of a handler that held so many records before its last Settle."""
+        """Judge the speed of a handler from the number of records that it held before its last Settle."""
         if session in self._since and (ended := held - session.holder.in_flight) > 0:
             seconds = (now - self._since[session]) * min(held, session.holder.concurrency) / ended
             self._since[session] = now

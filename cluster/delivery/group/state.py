@@ -146,7 +146,7 @@ class GroupState:
             readers.pop(key, None)
 
     def give(self, partition: GroupPartition, owner: str) -> None:
-        """Set a partition's owner and renew its slot; the old and the new owner get a new assignment."""
+        """Set a partition's owner and renew its alias; the old and the new owner get a new assignment."""
         before = partition.owner
         self.partitions.give(partition, owner)
         for member in (before, owner):

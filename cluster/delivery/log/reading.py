@@ -70,8 +70,8 @@ def read_step(
 ) -> Step | None:
     """Read the next batches from ``offset`` on; return None if the partition does not exist.
 
-    A caller looks first whether ``start_offset`` has passed ``offset``: then
-    records were removed before they were read, and there are no slices.
+    The caller must first check whether ``start_offset`` has passed ``offset``. If so, records were removed
+    before they were read, and there are no slices.
 
     Args:
         stop: exclusive end, which may lie beyond the log's.

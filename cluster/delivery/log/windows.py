@@ -200,9 +200,8 @@ class Window:
 def _first_record_at(reader: Reader, ref: PartitionRef, offset: int, time_us: int) -> int:
     """Find the first offset from ``offset`` on, within its batch, with an event time >= ``time_us``.
 
-    ``offset`` is what a time was resolved to: the start of the first batch that
-    can hold such a record. Unchanged when the batch cannot be read; whoever
-    reads it next reports that.
+    ``offset`` is the start of the first batch that can hold such a record. It is returned unchanged if the
+    batch cannot be read, and the next read reports the error.
     """
     row = partitions.index_at(reader, ref.topic_id, ref.partition, offset)
     if row is None or row.is_hole or row.min_timestamp_us >= time_us:

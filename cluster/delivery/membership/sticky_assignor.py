@@ -1,14 +1,14 @@
 """Assigns partitions to members that all read the same topics, with the fewest possible moves.
 
-``assignment.py`` is for members that read different topics; it looks for one better move after
-the other, this works the shares out first.
+``assignment.py`` serves members that read different topics, by making one improving move at a time.
+This module computes each member's share first.
 
 **A member's share.** Of p partitions and n members each gets q or q + 1, where ``q, r =
-divmod(p, n)``: r of them get q + 1. The larger shares go to those that have most (ids decide
-between equals). Whoever has more than its share gives the surplus up, whoever has
-less is dealt from what was given up and what nobody owns.
+divmod(p, n)``: r of them get q + 1. The larger shares go to the members with the most partitions, and ids
+break ties. A member with more than its share gives up the surplus. A member with less gets partitions that
+were given up or have no owner.
 
-**Why nothing moves that need not.** Let k_i be the number of partitions member i has now. In any
+**Why the number of moves is minimal.** Let k_i be the number of partitions member i has now. In any
 balanced assignment, one that gives r members q + 1 and the others q, member i keeps at most its share
 s_i, so at least ``sum(max(0, k_i - s_i))`` partitions move away from members that are still there. Which r
 members get the larger share is all one may choose. A larger share saves a move

@@ -32,7 +32,7 @@ class RateHistory:
         self.due: dict[Hashable, float] = {}
 
     def time_of(self, name: Hashable, rate: Rate, now: float, records: int = 1) -> float:
-        """Return the time from which the rate allows so many records, up to a burst."""
+        """Return the time from which the rate allows this many records, up to a burst."""
         return self.due.get(name, now) - (rate.burst - records) * rate.interval
 
     def spend(self, name: Hashable, rate: Rate, now: float, records: int = 1) -> None:

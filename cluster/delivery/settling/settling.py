@@ -104,7 +104,7 @@ class Settling:
         #: The group is a named replay that counts its outcomes.
         self.counts_handled = False
         #: These redeliveries, by cause, are not stored yet. They are counted when a lease ends, because a
-        #: leader forgets a group whose only member has died, and only a returning member reports what it held.
+        #: leader forgets a group whose only member has died. Only a returning member reports what it held.
         self.redeliveries: Counter[str] = Counter()
         self._counts_due_at = 0.0
         self._group = group

@@ -66,7 +66,7 @@ class Newcomers:
         )
 
     def _answers(self, holder: Follower, hello: peer_pb2.Hello, now: float) -> bool:
-        """Tell whether a connected peer keeps its place. A frozen process, or a proxy, keeps links open."""
+        """Tell whether a connected peer is still alive. A frozen process, or a proxy, keeps links open."""
         core = self._core
         if not holder.owes_answer:
             # Only an answer that came after an earlier handshake proves that two processes run at once.

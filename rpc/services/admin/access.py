@@ -75,7 +75,7 @@ class AccessService(Service):
     async def check(
         self, request: access_pb2.CheckAccessRequest, timeout: float
     ) -> access_pb2.CheckAccessResponse:
-        """Say whether somebody may do something, and why; everybody may ask for itself."""
+        """Tell whether an identity has a permission, and why. Every caller may ask about itself."""
         caller = CALLER.get()
         identity = request.identity or caller.identity
         check_identity(identity)

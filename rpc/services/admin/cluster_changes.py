@@ -325,7 +325,7 @@ class MembershipService(Service):
         return "" if found.accepting_writes or not found.leader_id else "is full; give it more space"
 
     def _check_addresses(self, broker: cluster_pb2.NewBroker, present: Configuration) -> None:
-        """A cluster over several machines needs addresses that mean the same on each.
+        """Check that the members' addresses are valid on every machine of the cluster.
 
         Raises:
             FailedPreconditionError: a member is known by an address of its own machine only.
@@ -340,7 +340,7 @@ class MembershipService(Service):
                 )
 
     async def _ask(self, address: str, patience: float) -> cluster_pb2.ClusterStatus:
-        """The status of a broker, which may just be starting.
+        """Return the status of a broker, which may still be starting.
 
         Raises:
             FailedPreconditionError: none answers within ``patience`` seconds.

@@ -162,7 +162,7 @@ class SchemaCheck:
 
 
 def stream_error(first: InvalidRecord, request: bus_pb2.PublishRequest, records: int) -> HoldfastError:
-    """Return the error for a stream's request of so many records."""
+    """Return the error for a stream's request with this many records."""
     if request.takes_invalid_records or records == 1:
         return first.error
     # Clients up to release 0.4 split a batch only after this error. Any other error would also fail the

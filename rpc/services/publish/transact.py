@@ -1,4 +1,4 @@
-"""Transact: records published and consumed ones settled, all or nothing, in one log entry.
+"""Serves Transact, which publishes records and settles consumed records atomically, in one log entry.
 
 Any node proposes a transaction. One that consumes by a session is passed on to
 the leader, which knows the sessions and their leases. Whether the records are
@@ -298,13 +298,13 @@ class TransactService(Service):
         return transaction.answer()
 
     async def _decide(self, request: bus_pb2.TransactRequest, deadline: float) -> None:
-        """Return when it can be read here whether earlier calls of a transaction have done it.
+        """Wait until this node's store shows whether an earlier call has committed a transaction.
 
-        Nobody may wait for such a call any longer, and what it proposed may be committed yet. So this
-        comes behind it in the log: what is not done by then never will be.
+        An earlier call may have been abandoned while its proposal can still be committed. So this method
+        appends an entry after that proposal. If the proposal is not committed by then, it never will be.
 
         Raises:
-            OutcomeUnknownError: an earlier call is still at it.
+            OutcomeUnknownError: an earlier call is still running.
         """
         self._require_no_earlier_call(request)
         fence = log_pb2.Op(settle=log_pb2.SettleOp(group=request.consume[0].group))
@@ -368,10 +368,10 @@ def _recall(
 def _settle_places(
     reader: Reader, consumed: bus_pb2.Consumed, rows: Mapping[str, TopicRow]
 ) -> log_pb2.SettleOp:
-    """Records by their places, of whoever has them.
+    """Build the settlement of records that are named by their places, whichever member holds them.
 
     Raises:
-        FencedError: a partition has an owner, and the caller does not say it is the one.
+        FencedError: a partition has an owner, and the caller does not name that owner's fence.
     """
     row = groups.read(reader, consumed.group)
     definition = None if row is None else definition_of(row)
