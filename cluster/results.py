@@ -162,7 +162,8 @@ class EngineStatus:
     configuration: Configuration | None = None
     configuration_index: int = 0
     level: LevelStatus = LevelStatus(FIRST, FIRST)
-    #: False while this node leads and refuses publishes, or at least large ones, for lack of space.
+    #: This is false while the node leads and refuses publishes, or at least large publishes, for lack of
+    #: space.
     has_room: bool = True
     #: This is the random name of the node's data directory.
     directory: bytes = b""

@@ -11,10 +11,10 @@ from holdfast.storage.port import Reader, Table, Writer
 
 # The first byte of a key says what the row holds. The table is empty below feature level 4.
 # lineage.py uses the bytes "a", "c" and "l".
-_DEFINITION = b"d"  # number -> serialised Erasure, which never changes
-_ID = b"i"  # the caller's id -> number
-_PROGRESS = b"p"  # number -> serialised ErasureProgress
-_RUNNING = b"r"  # number -> nothing
+_DEFINITION = b"d"  # This row maps a number to a serialised Erasure, which never changes.
+_ID = b"i"  # This row maps the caller's id to the erasure's number.
+_PROGRESS = b"p"  # This row maps a number to a serialised ErasureProgress.
+_RUNNING = b"r"  # This empty row marks an erasure's number as running.
 _SUMMARY = b"s"
 
 _NUMBER = struct.Struct(">Q")

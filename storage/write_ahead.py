@@ -82,7 +82,7 @@ class Kind(IntEnum):
     DELETE = 1
 
 
-#: Python 3.11 is slow to look up a member of an enum, and every written row needs this one.
+#: This alias avoids Python 3.11's slow lookup of an enum member for every written row.
 PUT: Final = Kind.PUT
 
 #: A change is one written or deleted row: kind, table, key and sealed value. It is a plain tuple, because a

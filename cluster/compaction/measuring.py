@@ -26,7 +26,8 @@ _SMALL = BATCH_OVERHEAD + MIN_UNUSED
 def next_unmeasured(reader: Reader, from_index: int = 0) -> int | None:
     """Return the log index of the next entry to measure; None if none is left, or the level is too low."""
     found = next(references.scan(reader, max(from_index, cursors.measured_below(reader))), None)
-    # A measured entry beyond the cursor was applied at level 5, and so were all later ones.
+    # If an entry beyond the cursor has a size, it was applied at level 5. Then no later entry needs measuring
+    # either.
     if found is None or found[1].size or applied_level(reader) < MEASURING.level:
         return None
     return found[0]

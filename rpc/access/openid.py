@@ -30,7 +30,8 @@ logger = logging.getLogger(__name__)
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 #: Issuers change their keys now and then. After this many seconds the cached keys are fetched again.
 _KEEP_S = 3600.0
-#: The minimum pause before the next fetch, after a successful one and after a failed one.
+#: The next fetch waits at least this long after a successful fetch. The next constant applies after a
+#: failure.
 _PAUSE_S = 10.0
 _PAUSE_AFTER_FAILURE_S = 2.0
 #: The time limit of one request, and of a caller's wait for a fetch.

@@ -192,8 +192,7 @@ class SettleRate:
                 return
             if done and (done / passed >= self._best or now - self._best_at > _RATE_KNOWN_S / 2):
                 self._best, self._best_at = done / passed, now
-        # Start a new measurement. If there was no result, the group may have been idle, or its position was
-        # moved.
+        # Start a new measurement, also if the group was idle or its position was moved.
         self._since, self._done, self._waiting = now, backlog.done, backlog.records
 
     def wait_s(self, records: int, now: float) -> float:

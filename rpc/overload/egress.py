@@ -74,7 +74,7 @@ class Egress:
                     self._end_stalled(peer, loop.time())
         finally:
             self._waiting.pop(mine, None)
-            # The next waiter is woken only after this one has had the chance to take its bytes.
+            # Wake the next waiter only after this waiter has had the chance to take its bytes.
             if self._granted is mine:
                 loop.call_soon(self._taken)
 

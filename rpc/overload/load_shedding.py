@@ -116,7 +116,7 @@ class _Line:
         self._patients_turn = False
         #: The time by which the log could have stored all refused requests of this priority.
         self.refused_until = 0.0
-        #: This is the last time at which no request in the line could be refused early.
+        #: This is the last time at which the line was empty, not counting patient requests.
         self.since = 0.0
         #: The pause that refused callers are asked for, and the number of recent refusals.
         self.pause_s = _FIRST_PAUSE_S

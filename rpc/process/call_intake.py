@@ -83,7 +83,7 @@ class _Server(_AioServer):  # type: ignore[misc]
                 if method not in self._requests:
                     self._requests[method] = _Requests(request)
                 return self._requests[method].next()
-        # Unregistered methods include unary publishes, and a flood of those should wait inside gRPC.
+        # Unary publishes are not registered, because a flood of publishes should wait inside gRPC.
         return request()
 
 

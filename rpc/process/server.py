@@ -50,8 +50,8 @@ OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.enable_channelz", 0),
 )
 
-#: An overloaded broker still answers these methods. Members need none, because their acks and heartbeats use
-#: open streams.
+#: An overloaded broker still answers these methods. Members' acks and heartbeats are not listed, because they
+#: use streams that are already open.
 URGENT = (
     "/holdfast.v1.Cluster/GetStatus",
     "/holdfast.v1.EventBus/Settle",

@@ -61,7 +61,8 @@ class SuspectSearch:
     def __init__(self) -> None:
         self.aside: Holder | None = None
         self._held: dict[Holder, _Held] = {}
-        #: This maps each width to the time of sending of the latest suspect that a member then settled.
+        #: For each width, this holds the latest time at which a suspect was sent that a member went on to
+        #: settle.
         self._passed: dict[int, int] = {}
 
     def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:

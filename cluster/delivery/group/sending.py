@@ -207,8 +207,7 @@ class Sending:
             if fetched.records:
                 self.turns.found(session)
         elif any(flow.unstored.is_awaited for flow in self.busy_flows):
-            # This member can get records only once another member's ack is durable, so store the acks without
-            # delay.
+            # This member gets records only once another member's ack is durable, so store the acks sooner.
             self._settling.end_spacing()
             self.turns.pass_on(session)
         elif (

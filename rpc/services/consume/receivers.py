@@ -40,8 +40,7 @@ from holdfast.v1 import bus_pb2
 _OTHER_HISTORY = "the token is from before the cluster was restored or recovered, or from another cluster"
 #: A receiver's member id is this prefix followed by a number.
 _NAME = "_receiver-"
-#: Receivers with waiting calls send a heartbeat at this interval, well within the shortest ack timeout of 5
-#: s.
+#: Receivers with waiting calls send a heartbeat this often, in seconds. The shortest ack timeout is 5 s.
 _PULSE_S = 1.0
 #: A call may scan for this many seconds even after its wait is over. So a call without a wait still finds a
 #: record that follows many filtered records.

@@ -27,7 +27,7 @@ FREE_ROWS = 200
 #: A larger scan is reused for this long per row. Reading a row takes about 30 us, so scans take 0.6 % of a
 #: core.
 SECONDS_PER_ROW = 0.005
-#: Rates are measured over at least this long, once a broker has run for so long.
+#: Rates are measured over at least this many seconds, unless the broker has only just started.
 _RATE_SECONDS = 10.0
 #: A scan reads this many topics or groups from one snapshot, and then lets other tasks run.
 _STEP = 50
