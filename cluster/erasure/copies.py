@@ -35,7 +35,7 @@ def _originals(record: Plain) -> Iterator[tuple[str, int, int]]:
         yield routed[1:]
     if (death := record_format.read(record).death).topic:
         yield death.topic, death.partition, death.offset
-    if redriven := record_format.failed_place(record.headers):
+    if redriven := record_format.failed_record_id(record.headers):
         yield redriven[:3]
 
 

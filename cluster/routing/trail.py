@@ -5,7 +5,7 @@ from __future__ import annotations
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.search import Hit, Search
-from holdfast.cluster.delivery.dead_letters.whereabouts import Place, StoredRecord
+from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, StoredRecord
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute, offsets_of, progress_of
 from holdfast.cluster.topic_schema import load_schema
@@ -23,7 +23,7 @@ class RouteTrail:
     """Holds the answer for one route, and the searches that may improve it.
 
     Args:
-        record: None: retention, compaction or an erase has removed it.
+        record: the record, or None if retention, compaction or an erase has removed it.
 
     Attributes:
         answer: what is known if no search finds anything.
@@ -37,7 +37,7 @@ class RouteTrail:
         self,
         reader: Reader,
         route: StoredRoute,
-        place: Place,
+        place: RecordLocation,
         record: StoredRecord | None,
         limits: BatchLimits,
         evaluator: Evaluator,

@@ -150,8 +150,8 @@ def test_a_redriven_record_names_its_origin_and_its_group() -> None:
     held = dict(twice.headers[3:])
     assert held[names.REDRIVE_OFFSET] == b"41", "a redriven record which one it is at heart"
     assert held[names.REDRIVE_COUNT] == b"2"
-    assert dead_letters.failed_place(once.headers) == ("orders", 3, 41, T0)
-    assert dead_letters.failed_place(twice.headers) == ("orders", 3, 99, T0 + 1000)
+    assert dead_letters.failed_record_id(once.headers) == ("orders", 3, 41, T0)
+    assert dead_letters.failed_record_id(twice.headers) == ("orders", 3, 99, T0 + 1000)
     elsewhere = redriven(letter, for_group=False)
     assert names.REDRIVE_GROUP not in dict(elsewhere.headers)
     assert dead_letters.redrives_of(elsewhere.headers) == 2

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.dead_letters.record_format import failed_place
+from holdfast.cluster.delivery.dead_letters.record_format import failed_record_id
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.common import redrives
 from holdfast.records import DecodedBatch, Headers
@@ -46,12 +46,12 @@ def find_copies(reader: Reader, topic: str, row: IndexRow, batch: DecodedBatch, 
 
 
 def _failed_record(reader: Reader, headers: Headers) -> tuple[PartitionKey, int] | None:
-    place = failed_place(headers)
-    topic = None if place is None else topics.find(reader, place.topic)
+    failed = failed_record_id(headers)
+    topic = None if failed is None else topics.find(reader, failed.topic)
     # A copy may name a topic that was deleted since, and whose name another one has now.
-    if place is None or topic is None or place.append_time_us < topic.created_at_us:
+    if failed is None or topic is None or failed.append_time_us < topic.created_at_us:
         return None
-    return (topic.id, place.partition), place.offset
+    return (topic.id, failed.partition), failed.offset
 
 
 def _is_stored(reader: Reader, key: PartitionKey, offset: int) -> bool:

@@ -78,8 +78,8 @@ class Letter(msgspec.Struct, frozen=True):
     record: Plain  # as it was before it died
 
 
-class Place(NamedTuple):
-    """Identifies a stored record."""
+class FailedRecordId(NamedTuple):
+    """Identifies the record that failed, as the headers of its redriven copy name it."""
 
     topic: str
     partition: int
@@ -170,14 +170,14 @@ def redriven(letter: Letter, *, for_group: bool, target: str = "", keeps_key: bo
     return Plain(record.key, record.value, record.timestamp_us, (*own, *sorted(known.items())))
 
 
-def failed_place(headers: Sequence[Header]) -> Place | None:
-    """Return the place of the record whose dead letter a copy was made of; None if the headers do not say."""
+def failed_record_id(headers: Sequence[Header]) -> FailedRecordId | None:
+    """Return the record from whose dead letter a copy was made, or None if the headers name none."""
     previous = _last(headers, names.REDRIVE_PREVIOUS)
     first = (names.REDRIVE_TOPIC, names.REDRIVE_PARTITION, names.REDRIVE_OFFSET, names.REDRIVE_APPEND_US)
     parts = [_last(headers, name) or "" for name in first] if previous is None else previous.split("/")
     if len(parts) != len(first) or not all(parts) or len(parts[0]) > _MAX_TOPIC_NAME:
         return None
-    return Place(parts[0], _number(parts[1], (1 << 32) - 1), _number(parts[2]), _number(parts[3]))
+    return FailedRecordId(parts[0], _number(parts[1], (1 << 32) - 1), _number(parts[2]), _number(parts[3]))
 
 
 def partition_of(record: Plain, origin: int, partitions: int) -> int:

@@ -29,8 +29,8 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
 
-class Place(NamedTuple):
-    """Names a record by topic, partition and offset."""
+class RecordLocation(NamedTuple):
+    """Locates a record in an existing topic."""
 
     topic: TopicRow
     partition: int
@@ -38,9 +38,9 @@ class Place(NamedTuple):
 
 
 class StoredRecord(NamedTuple):
-    """Holds a record, its place, and the time and log index of its append."""
+    """Holds a record, its location, and the time and log index of its append."""
 
-    place: Place
+    place: RecordLocation
     append_time_us: int
     record: Plain
     appended_at: int
@@ -69,8 +69,8 @@ _REMOVED = Whereabouts(settled=True, caveats=(groups_pb2.RECORD_CAVEAT_RECORD_RE
 _MISSED = Whereabouts(settled=True, caveats=(groups_pb2.RECORD_CAVEAT_MISSED, *_REMOVED.caveats))
 
 
-def read_record(reader: Reader, place: Place) -> StoredRecord | None:
-    """Read a record; None: retention, compaction or an erase has removed it.
+def read_record(reader: Reader, place: RecordLocation) -> StoredRecord | None:
+    """Read a record, or return None if retention, compaction or an erase has removed it.
 
     Raises:
         DamagedRowError: its batch is damaged on this node.
@@ -82,8 +82,8 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     return StoredRecord(place, row.append_time_us, record, row.appended_at)
 
 
-def is_settled(reader: Reader, group: str, place: Place) -> bool:
-    """Tell whether the rows of a group have a record as settled."""
+def is_settled(reader: Reader, group: str, place: RecordLocation) -> bool:
+    """Tell whether a group's stored rows show that a record is settled."""
     flow = group, place.topic.id, place.partition
     if place.offset < (groups.committed(reader, *flow) or 0):
         return True
@@ -92,12 +92,12 @@ def is_settled(reader: Reader, group: str, place: Place) -> bool:
 
 
 def find(
-    reader: Reader, group: str, place: Place, record: StoredRecord | None, evaluator: Evaluator
+    reader: Reader, group: str, place: RecordLocation, record: StoredRecord | None, evaluator: Evaluator
 ) -> Whereabouts | None:
-    """Read the state of a record in a group; None: the group does not read its partition.
+    """Read the state of a record in a group, or return None if the group does not read its partition.
 
     Args:
-        record: None: retention, compaction or an erase has removed it.
+        record: the record, or None if retention, compaction or an erase has removed it.
 
     Raises:
         UnfinishedError: the group's filter needs more turns.
@@ -142,7 +142,7 @@ def find(
     return found._replace(caveats=tuple(caveats), filter_error=error)
 
 
-def _is_expired(reader: Reader, place: Place) -> bool:
+def _is_expired(reader: Reader, place: RecordLocation) -> bool:
     """Tell whether retention has removed a record."""
     state = partitions.read_state(reader, place.topic.id, place.partition)
     return state is not None and place.offset < state.start_offset
@@ -171,15 +171,15 @@ def _may_predate(index: int, flow: FlowRow, record: StoredRecord) -> bool:
     return max(record.appended_at, flow.restart_index) <= index
 
 
-def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -> list[Search]:
-    """Make the searches for the dead letters of a record, of all groups that share a dead-letter topic."""
+def letter_searches(dead: TopicRow, place: RecordLocation, record: StoredRecord | None) -> list[Search]:
+    """Make the searches that find the dead letters of a record, whichever groups wrote them."""
     origin = place.topic.name, place.partition, place.offset
 
     def matches(candidate: Plain) -> bool:
         death = record_format.read(candidate).death
         return (death.topic, death.partition, death.offset) == origin
 
-    if record is None:  # its key and its time are not known
+    if record is None:  # Its key and its time are not known, so every partition is searched.
         since_us = place.topic.created_at_us
         numbers = range(dead.partitions)
         return [Search(dead.id, number, matches, since_us=since_us, timestamp_us=None) for number in numbers]
@@ -188,7 +188,7 @@ def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -
     return [Search(dead.id, number, matches, since_us=record.append_time_us, timestamp_us=timestamp_us)]
 
 
-def copy_search(place: Place, dead: Found) -> Search:
+def copy_search(place: RecordLocation, dead: Found) -> Search:
     """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
     copy = record_format.redriven(dead.letter, for_group=True, keeps_key=True)
     number = record_format.partition_of(copy, place.partition, place.topic.partitions)
@@ -229,7 +229,7 @@ def _is_before_start(definition: Definition, created_us: int, record: StoredReco
 
 
 def lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int) -> bool:
-    """Tell whether dead letters may be gone that a group made after it could first have had a record."""
+    """Tell whether a group's dead letter of this record, if it wrote one, may have been removed."""
     since_us = max(record.append_time_us, created_us)
     if dead is None or dead.created_at_us > since_us:
         return True

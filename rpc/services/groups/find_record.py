@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 
 from holdfast.cluster.delivery.dead_letters.whereabouts import (
-    Place,
+    RecordLocation,
     StoredRecord,
     Whereabouts,
     find,
@@ -93,18 +93,18 @@ class FindRecordService(Service):
         return answer
 
     def _in_group(
-        self, name: str, place: Place, record: StoredRecord | None, evaluator: Evaluator
+        self, name: str, place: RecordLocation, record: StoredRecord | None, evaluator: Evaluator
     ) -> Whereabouts | None:
         with self._store.read() as reader:
             return find(reader, name, place, record, evaluator)
 
     def _in_route(
-        self, route: StoredRoute, place: Place, record: StoredRecord | None, evaluator: Evaluator
+        self, route: StoredRoute, place: RecordLocation, record: StoredRecord | None, evaluator: Evaluator
     ) -> RouteTrail:
         with self._store.read() as reader:
             return RouteTrail(reader, route, place, record, self._node.copy_limits, evaluator)
 
-    def _place(self, reader: Reader, request: groups_pb2.FindRecordRequest) -> Place:
+    def _place(self, reader: Reader, request: groups_pb2.FindRecordRequest) -> RecordLocation:
         topic = topics.find(reader, request.topic)
         if topic is None:
             raise unknown_topic(request.topic)
@@ -114,7 +114,7 @@ class FindRecordService(Service):
             if mark is None:
                 why = "remembers no record of this key" if topic.idempotency_ttl_ms else "takes no such keys"
                 raise invalid("idempotency_key", f"{request.topic} {why}")
-            return Place(topic, mark.partition, mark.offset)
+            return RecordLocation(topic, mark.partition, mark.offset)
         check_number(topic, request.partition)
         state = partitions.read_state(reader, topic.id, request.partition)
         end = 0 if state is None else state.next_offset
@@ -124,13 +124,13 @@ class FindRecordService(Service):
                 f"partition {request.partition} of {request.topic!r} has {known}",
                 metadata={"topic": request.topic, "end_offset": str(end)},
             )
-        return Place(topic, request.partition, request.offset)
+        return RecordLocation(topic, request.partition, request.offset)
 
-    def _read(self, place: Place) -> StoredRecord | None:
+    def _read(self, place: RecordLocation) -> StoredRecord | None:
         with self._store.read() as reader:
             return read_record(reader, place)
 
-    def _fill(self, each: groups_pb2.RecordInGroup, place: Place, found: Whereabouts) -> None:
+    def _fill(self, each: groups_pb2.RecordInGroup, place: RecordLocation, found: Whereabouts) -> None:
         # A member may still work on a record that retention has removed.
         if not found.settled or groups_pb2.RECORD_CAVEAT_MISSED in found.caveats:
             each.member = holding_member(
@@ -156,7 +156,7 @@ class FindRecordService(Service):
 
 
 def holding_member(node: Node, name: str, key: tuple[int, int], offset: int) -> str:
-    """Return the name of the member of a group that holds a record; empty: none does."""
+    """Return the name of the member of a group that holds a record, or "" if none does."""
     try:
         group = node.groups.host().live.groups.get(name)
     except HoldfastError as error:

@@ -8,7 +8,7 @@ from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.redrive import Found, still_listed
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.delivery.dead_letters.whereabouts import (
-    Place,
+    RecordLocation,
     StoredRecord,
     copy_search,
     lacks_letters,
@@ -36,7 +36,7 @@ class RecordTrail:
         store: Store,
         bridge: EngineBridge,
         clock: Clock,
-        place: Place,
+        place: RecordLocation,
         record: StoredRecord | None,
         seconds: float,
     ) -> None:
@@ -98,7 +98,7 @@ class RecordTrail:
         each.stage = groups_pb2.RECORD_STAGE_DEAD
         each.ClearField("caveat")
         each.ClearField("newer_caveat")
-        fill_place(each.dead_letter, Place(dead, found.partition, found.offset))
+        fill_place(each.dead_letter, RecordLocation(dead, found.partition, found.offset))
         with self._store.read() as reader:
             each.taken_off = not still_listed(reader, dead, [found])
         if not each.taken_off:
@@ -107,7 +107,7 @@ class RecordTrail:
         await self._run(search)
         if search.hits:
             copy = search.hits[0]
-            fill_place(each.redriven_as, Place(self._place.topic, copy.partition, copy.offset))
+            fill_place(each.redriven_as, RecordLocation(self._place.topic, copy.partition, copy.offset))
         elif not search.done:
             each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
         elif self._record is None:
@@ -128,6 +128,6 @@ class RecordTrail:
             await asyncio.sleep(0)
 
 
-def fill_place(message: groups_pb2.RetryPlace, place: Place) -> None:
+def fill_place(message: groups_pb2.RetryPlace, place: RecordLocation) -> None:
     """Write a record's place into a message."""
     message.topic, message.partition, message.offset = place.topic.name, place.partition, place.offset

@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.record_format import column
-from holdfast.cluster.delivery.dead_letters.whereabouts import Place, is_settled
+from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, is_settled
 from holdfast.cluster.delivery.events import RecordsDied
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.settling.pending import Charge
@@ -126,7 +126,7 @@ class ResolveRecordService(Service):
             topic_id, partition, _ = find_place(reader, request.place)
             topic = topics.read(reader, topic_id)
             assert topic is not None
-            place = Place(topic, partition, offset)
+            place = RecordLocation(topic, partition, offset)
             member = holding_member(self._node, group, (topic_id, partition), offset)
             row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), offset)
             self._check_stuck(reader, request, group, place, row)
@@ -146,7 +146,7 @@ class ResolveRecordService(Service):
         reader: Reader,
         request: groups_pb2.ResolveRecordRequest,
         name: str,
-        place: Place,
+        place: RecordLocation,
         row: RetryRow | None,
     ) -> None:
         """Check a record's rows, and the acks and failures that the coordinator has not stored yet."""
@@ -168,7 +168,7 @@ class ResolveRecordService(Service):
         if is_pending and request.resolution != groups_pb2.RESOLUTION_DISCARD:
             raise UnavailableError(f"the last failure of {named} is not stored yet; retry")
 
-    def _add_letter(self, reader: Reader, plan: _Plan, place: Place, row: RetryRow | None) -> None:
+    def _add_letter(self, reader: Reader, plan: _Plan, place: RecordLocation, row: RetryRow | None) -> None:
         op, about = plan.op, groups.read(reader, plan.op.group)
         definition = None if about is None else definition_of(about)
         if definition is None or not definition.dead_letter_topic:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from holdfast.cluster.delivery.dead_letters.whereabouts import Place, read_record
+from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, read_record
 from holdfast.cluster.delivery.group.stuck import Stuck, find_stuck
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
@@ -70,7 +70,7 @@ class StuckRecordService(Service):
         # Monitoring downloads nothing, so an archived record has its key only while it is cached.
         cached = archive.with_chunks(reader, self._node.chunks.peek)
         with suppress(NotLoadedError):
-            stored = None if topic is None else read_record(cached, Place(topic, partition, offset))
+            stored = None if topic is None else read_record(cached, RecordLocation(topic, partition, offset))
             if stored is not None and stored.record.key:
                 message.key = stored.record.key[:_KEY_BYTES]
         return message
