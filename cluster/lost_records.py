@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from holdfast.cluster.configuration import Parent
 from holdfast.cluster.delivery.dead_letters.record_format import column
+from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.recovery import apply_rest
 from holdfast.errors import FailedPreconditionError
-from holdfast.records import decode_batch
 from holdfast.storage import archive, delayed, erasures, incarnation, journal, partitions, rewrites, topics
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import ChunkSource, Writer
@@ -61,7 +61,7 @@ class LostRecords:
                     yield from self._records_of(row)
 
     def _records_of(self, row: IndexRow) -> Iterator[records_pb2.Record]:
-        batch = decode_batch(partitions.read_batch(self._reader, row, verify=True))
+        batch = read_decoded(self._reader, row)
         for at in range(row.count):
             if not row.is_removed(row.base_offset + at):
                 record = column(batch, at)

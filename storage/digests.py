@@ -45,10 +45,7 @@ def digest_before(r: Reader, topic_id: int, partition: int, state: PartitionStat
         return EMPTY_DIGEST
     if state.start_offset == state.next_offset:
         return state.digest
-    first = partitions.index_at(archive.outline(r), topic_id, partition, state.start_offset)
-    if first is None:
-        raise partitions.missing_batch(r, topic_id, partition, state.start_offset)
-    return first.digest_before
+    return partitions.require_row(archive.outline(r), topic_id, partition, state.start_offset).digest_before
 
 
 def recompute_digest(r: Reader, topic_id: int, partition: int) -> Recomputed:

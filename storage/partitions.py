@@ -189,6 +189,20 @@ def index_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow 
     return _archived_at(r, topic_id, partition, offset)
 
 
+def require_row(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow:
+    """Return the index row of an offset within the partition. Raise ``DamagedRowError`` if it is missing."""
+    row = index_at(r, topic_id, partition, offset)
+    if row is None:
+        raise missing_batch(r, topic_id, partition, offset)
+    return row
+
+
+def has_record(r: Reader, topic_id: int, partition: int, offset: int) -> bool:
+    """Tell whether an offset holds a record that retention, compaction and erasures have left."""
+    row = index_at(r, topic_id, partition, offset)
+    return row is not None and not row.is_removed(offset)
+
+
 def local_start(r: Reader, topic_id: int, partition: int, state: PartitionState) -> int:
     """Return the first offset of a partition that is not archived."""
     return max(state.start_offset, archive.archived_below(r, topic_id, partition))
@@ -381,9 +395,7 @@ def offset_after(r: Reader, topic_id: int, partition: int, state: PartitionState
     # Most cuts are recent, so the last batch is tried first.
     probe, outline = high - 1, archive.outline(r)
     while low < high:
-        row = index_at(outline, topic_id, partition, probe)
-        if row is None:
-            raise missing_batch(r, topic_id, partition, probe)
+        row = require_row(outline, topic_id, partition, probe)
         if row.chunk is not None and row.chunk.first_appended_at <= index < row.appended_at:
             return _first_in(r, row.chunk, lambda row: row.appended_at > index)
         if row.appended_at > index:

@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_batch
+from holdfast.records import Compression, DecodedBatch, Headers, encode_batch
 from holdfast.storage import archive, bits, partitions, rewrites
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
@@ -81,7 +82,7 @@ class RewriteDraft:
         if removed.bit_count() == row.count:
             self._add_hole(reader, row)
         else:
-            batch = batch or decode_batch(partitions.read_batch(reader, row, verify=True))
+            batch = batch or read_decoded(reader, row)
             self._add(reader, _Change(row, removed, blanked(batch, replace(row, removed=removed))))
         self.removed += removed.bit_count() - row.removed_count
 

@@ -59,9 +59,7 @@ def plan_round(reader: Reader, topic_id: int, partition: int, now_us: int) -> Pl
             break
         expired_below, waited_us = below, max(waited_us, overdue_us)
     if clean_below < state.next_offset:
-        first = partitions.index_at(reader, topic_id, partition, clean_below)
-        if first is None:
-            raise partitions.missing_batch(reader, topic_id, partition, clean_below)
+        first = partitions.require_row(reader, topic_id, partition, clean_below)
         old_us = now_us - 1_000 * topic.compact_after_ms
         if (overdue_us := old_us - partitions.appended_by(reader, state, first)) >= 0:
             found = partitions.offset_at_time(reader, topic_id, partition, old_us + 1, "append")

@@ -24,8 +24,7 @@ def is_copy_of_removed(r: Reader, record: Plain) -> bool:
         chunk = archive.chunk_at(r, topic.id, partition, offset)
         if chunk is not None and not chunk.removed:
             continue  # The chunk's row answers the question without a download.
-        row = partitions.index_at(r, topic.id, partition, offset)
-        if row is None or row.is_hole or row.is_removed(offset):
+        if not partitions.has_record(r, topic.id, partition, offset):
             return True
     return False
 

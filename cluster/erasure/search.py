@@ -12,6 +12,7 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_o
 from holdfast.cluster.erasure.chunk_draft import ChunkDraft
 from holdfast.cluster.erasure.copies import is_copy_of_removed
 from holdfast.cluster.erasure.object_order import ObjectOrder
+from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.archive_ops import store_op
 from holdfast.cluster.state.erase import (
     DELAYED_PASS,
@@ -22,7 +23,7 @@ from holdfast.cluster.state.erase import (
 )
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.deletions import ERASE_HEADERS, is_deletion
-from holdfast.records import DecodedBatch, decode_batch
+from holdfast.records import DecodedBatch
 from holdfast.storage import archive, delayed, partitions, topics
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import Reader
@@ -49,7 +50,7 @@ class Search:
 
     Attributes:
         step: the operation so far.
-        topic: the name of the topic in which the step has found something; empty: it has found nothing.
+        topic: the name of the topic in which the step has found something, or "" if it has found nothing.
         chunks: the archived chunks that the step changes. Upload them and call ``swap`` before ``encode``.
         objects: knows the archived offsets that the main pass need not search again.
     """
@@ -185,9 +186,7 @@ class Search:
                 if progress.pass_number == MAIN_PASS and searched > cursor.offset:
                     cursor.offset = searched
                     continue
-                row = partitions.index_at(reader, topic.id, number, cursor.offset)
-                if row is None:
-                    raise partitions.missing_batch(reader, topic.id, number, cursor.offset)
+                row = partitions.require_row(reader, topic.id, number, cursor.offset)
                 if not self.chunks.accepts(row) or (self._draft and row.chunk is not None):
                     return False
                 if not row.is_hole:
@@ -205,13 +204,15 @@ class Search:
         return True
 
     def _search_batch(self, reader: Reader, topic: TopicRow, row: IndexRow) -> None:
-        batch = decode_batch(partitions.read_batch(reader, row, verify=True))
+        batch = read_decoded(reader, row)
         self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
         keys = {key for key in set(batch.keys) if self._is_erased(key)}
         if not keys:
             return
         found = [
-            at for at, key in enumerate(batch.keys) if key in keys and self._goes(reader, topic, batch, at)
+            at
+            for at, key in enumerate(batch.keys)
+            if key in keys and self._is_to_be_removed(reader, topic, batch, at)
         ]
         if found:
             draft = self._draft if row.chunk is None else self.chunks
@@ -223,7 +224,7 @@ class Search:
     def _is_erased(self, key: bytes) -> bool:
         return bool(key) and hash_key(key) in self._hashes
 
-    def _goes(self, reader: Reader, topic: TopicRow, batch: DecodedBatch, at: int) -> bool:
+    def _is_to_be_removed(self, reader: Reader, topic: TopicRow, batch: DecodedBatch, at: int) -> bool:
         """Tell whether this pass removes a record that has an erased key."""
         record = column(batch, at)
         deletes = is_deletion(record.key, record.value, compacted=bool(topic.compact_after_ms))

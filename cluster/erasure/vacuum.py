@@ -16,7 +16,7 @@ from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.erasure.stripping import strip
 from holdfast.common.feature_levels import STRIPPED_ENTRIES
 from holdfast.errors import FailedPreconditionError, StorageError, StorageFullError
-from holdfast.storage import erasures, journal, partitions
+from holdfast.storage import erasures, journal, partitions, rewrites
 from holdfast.storage.port import Reader, Staged, Store, Table
 
 #: Called with the bytes copied so far, and an estimate of all bytes.
@@ -171,12 +171,7 @@ def _batches(r: Reader) -> Iterator[tuple[int, int, int]]:
         DamagedRowError: an index row is missing; its batch must not be stripped before it is repaired.
     """
     for topic_id, partition, state in partitions.scan_states(r):
-        expected = partitions.local_start(r, topic_id, partition, state)
-        for row in partitions.index_scan(r, topic_id, partition, expected):
-            if row.base_offset > expected:
-                break
-            expected = row.next_offset
+        first = partitions.local_start(r, topic_id, partition, state)
+        for row in rewrites.rows_between(r, topic_id, partition, first, state.next_offset):
             if row.length:
                 yield row.log_index, row.position, row.length
-        if expected < state.next_offset:
-            raise partitions.missing_batch(r, topic_id, partition, expected)

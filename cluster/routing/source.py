@@ -123,8 +123,8 @@ class Sources:
             state = self._states[key]
             if state is None or not state.start_offset <= offset < state.next_offset:
                 found = offset if state is None else max(offset, state.start_offset)
-            elif (found := partitions.index_at(reader, *key, offset)) is None:
-                raise partitions.missing_batch(reader, *key, offset)
+            else:
+                found = partitions.require_row(reader, *key, offset)
             self._heads[key, offset] = found
         return found
 

@@ -8,12 +8,13 @@ from contextlib import suppress
 from heapq import heapify, heappop, heappush, heapreplace
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
+from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute
 from holdfast.cluster.topic_schema import load_schema
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
-from holdfast.records import BatchLimits, DecodedBatch, decode_batch
+from holdfast.records import BatchLimits, DecodedBatch
 from holdfast.storage import partitions, topics
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
@@ -128,7 +129,7 @@ class Trial:
             heapreplace(self._ends, (-row.append_time_us, number, row.base_offset))
             return
         if self._decoded is None or self._decoded[0] != row:
-            self._decoded = row, decode_batch(partitions.read_batch(reader, row, verify=True))
+            self._decoded = row, read_decoded(reader, row)
         first = max(row.base_offset, end - min(self._left, _STEP))
         before = partitions.index_at(reader, self._topic.id, number, first - 1)
         for offset in range(first, end):

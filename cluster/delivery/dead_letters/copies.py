@@ -40,7 +40,9 @@ def find_copies(reader: Reader, topic: str, row: IndexRow, batch: DecodedBatch, 
         if redrives.addressee(topic, headers) is not None:
             failed = _failed_record(reader, headers)
             passed = offset < clean_below and bool(batch.keys[offset - row.base_offset])
-            compacted = passed and not (failed and failed[0] == key and _is_stored(reader, *failed))
+            compacted = passed and not (
+                failed and failed[0] == key and partitions.has_record(reader, *key, failed[1])
+            )
             found.append(Copy(offset, headers, failed, compacted))
     return found
 
@@ -52,8 +54,3 @@ def _failed_record(reader: Reader, headers: Headers) -> tuple[PartitionKey, int]
     if failed is None or topic is None or failed.append_time_us < topic.created_at_us:
         return None
     return (topic.id, failed.partition), failed.offset
-
-
-def _is_stored(reader: Reader, key: PartitionKey, offset: int) -> bool:
-    row = partitions.index_at(reader, *key, offset)
-    return row is not None and not row.is_removed(offset)

@@ -28,7 +28,7 @@ from holdfast.v1 import groups_pb2, log_pb2
 #: How long the result of a step is kept, in milliseconds: longer than a step is retried.
 KEEP_MS = 60_000
 
-#: Index rows looked at for one page.
+#: One page reads at most this many index rows.
 _MAX_ROWS = 1_024
 
 
@@ -158,7 +158,7 @@ def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) 
     steps have different ids.
 
     Args:
-        to: where they go, see ``cluster/redriving.py``; None: nowhere.
+        to: their target (see ``cluster/redriving.py``), or None if they are discarded.
     """
     by_partition: dict[int, list[int]] = {}
     for found in chosen:
@@ -196,8 +196,7 @@ def still_stored(reader: Reader, dead: TopicRow, chosen: Iterable[Found]) -> lis
     Raises:
         DamagedRowError: an index row is damaged.
     """
-    rows = ((found, partitions.index_at(reader, dead.id, found.partition, found.offset)) for found in chosen)
-    return [found for found, row in rows if row is not None and not row.is_removed(found.offset)]
+    return [each for each in chosen if partitions.has_record(reader, dead.id, each.partition, each.offset)]
 
 
 class _Settled:

@@ -202,9 +202,7 @@ class LagReader:
         return self._append_time(key, state, open_at) if open_at < state.next_offset else 0
 
     def _append_time(self, key: Key, state: PartitionState, offset: int) -> int:
-        found = partitions.index_at(self._reader, *key, offset)
-        if found is None:
-            raise partitions.missing_batch(self._reader, *key, offset)
+        found = partitions.require_row(self._reader, *key, offset)
         if found.chunk is not None:
             found = replace(found, append_time_us=found.chunk.first_append_us)
         return partitions.appended_by(self._reader, state, found)

@@ -182,8 +182,7 @@ class ResolveRecordService(Service):
             charge.error, charge.traceback = f"{_GIVEN_UP} after: {row.errors[-1][1]}", row.traceback
         attempts = (0 if row is None else row.attempts) + bool(plan.member)
         letter, record = None, None
-        index = partitions.index_at(reader, *charge.key, place.offset)
-        if index is not None and not index.is_removed(place.offset):
+        if partitions.has_record(reader, *charge.key, place.offset):
             columns = plan.cache.at(reader, *charge.key, place.offset)
             record = column(columns.batch, place.offset - columns.base)
         # The tombstone of an erase holds the erased key, which must not be copied.
