@@ -15,11 +15,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.instance }}Broker {{ . }} does not answer{{ else }}A broker is missing from the targets of Prometheus{{ end }}'
-          description: 'The cluster keeps working while a majority of its brokers is up. Start the broker that "holdfast cluster status" names.'
+          description: 'The cluster keeps working while a majority of its brokers is up. Start the broker that "holdfast cluster status" names. If all brokers run, let Prometheus scrape them again.'
           runbook_url: docs/operate/on-call.md#holdfastbrokerdown
 
+      # The rule asks all brokers, because the leader may work although Prometheus does not scrape it.
       - alert: HoldfastNoLeader
-        expr: max(holdfast_leader) < 1 or absent(holdfast_leader)
+        expr: max(holdfast_has_leader) < 1 or absent(holdfast_has_leader)
         # Wait for two scrapes, because a single scrape can fall into a start or an election.
         for: 30s
         labels: {severity: critical}

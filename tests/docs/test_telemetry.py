@@ -93,7 +93,7 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"HoldfastNoLeader"},
     ),
-    BRIEF_TROUBLE: ({'holdfast_leader{instance="n1"}': "1x478 0 0"}, set()),
+    BRIEF_TROUBLE: ({f'holdfast_has_leader{{instance="n{n}"}}': "1x478 0 0" for n in (1, 2)}, set()),
     "a broker is cut off": ({'holdfast_has_leader{instance="n2"}': "0x480"}, {"HoldfastBrokerCutOff"}),
     "a clock jumps": ({'holdfast_clock_jumps_total{instance="n1"}': "0x470 1x9"}, {"HoldfastClockJumped"}),
     "the log's clock is a day ahead": (

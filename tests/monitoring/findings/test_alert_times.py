@@ -100,3 +100,11 @@ async def test_a_backup_tells_each_broker_that_runs(scene):
     await bus.backup(scene.folder / "backups")
     informed = {node for node, name, _, _ in (await bus.activity()).readings if name == "backup_stopped"}
     assert informed == set(scene.brokers)
+
+
+@pytest.mark.release
+async def test_a_leader_that_prometheus_has_lost_is_not_reported_as_an_outage(scene):
+    bus = await scene.begin(3)
+    scene.undiscovered.add((await eventually(bus.cluster_health, lambda it: it.leader_id)).leader_id)
+    await scene.watch(4)
+    assert list(await scene.firing()) == ["BrokerDown"]
