@@ -14,6 +14,7 @@ from holdfast.cli.probe import serving
 from tests.support.waiting import eventually_sync
 
 ROOT = Path(__file__).parents[2]
+SETTINGS = ROOT / "deploy/systemd/holdfast.toml"
 
 
 class Process:

@@ -25,44 +25,23 @@ from holdfast.rpc import settings
 from holdfast.text.sizes import parse_size
 
 from .kit import ROOT, Process
-
-OVERLAYS = ROOT / "deploy/kustomize"
-FILES = [
-    *(OVERLAYS / f"{name}/{name}.yaml" for name in ("worker", "backup", "network-policy")),
-    *sorted((ROOT / "deploy/kubernetes").glob("*.yaml")),
-]
-MANUAL = (ROOT / "docs/operate/kubernetes.md").read_text()
-OBJECTS = [each for file in FILES for each in yaml.safe_load_all(file.read_text())]
-BY_NAME = {(each["kind"], each["metadata"]["name"]): each for each in OBJECTS}
-STATEFUL_SET = BY_NAME["StatefulSet", "holdfast"]["spec"]
-POD = STATEFUL_SET["template"]["spec"]
-(CONTAINER,) = POD["containers"]
-NAMES = [f"holdfast-{number}" for number in range(STATEFUL_SET["replicas"])]
-STARTUP, LIVENESS, READINESS = (
-    CONTAINER[f"{kind}Probe"]["grpc"]["service"] for kind in ("startup", "liveness", "readiness")
+from .pods import (
+    BY_NAME,
+    CONTAINER,
+    LIVENESS,
+    NAMES,
+    OBJECTS,
+    OVERLAYS,
+    POD,
+    READINESS,
+    STARTUP,
+    STATEFUL_SET,
+    environment,
+    lose_volumes,
+    start,
 )
 
-
-def environment(name, folder):
-    """Return the variables of a pod, with those of the image, and mount its volumes below a folder."""
-    env = dict(re.findall(r"(HOLDFAST_\w+)=(\S+)", (ROOT / "Dockerfile").read_text()))
-    fields = {
-        "metadata.name": name,
-        "metadata.namespace": "shop",
-        "metadata.labels['topology.kubernetes.io/zone']": "eu-1a",
-    }
-    for each in CONTAINER["env"]:
-        text = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
-        env[each["name"]] = re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], text)
-    mounts = {each["name"]: each["mountPath"] for each in CONTAINER["volumeMounts"]}
-    for path in mounts.values():
-        env = {key: f"{folder}{text}" if text.startswith(path) else text for key, text in env.items()}
-        (folder / path[1:]).mkdir(parents=True)
-    (folder / mounts["data"][1:] / "lost+found").mkdir()
-    (volume,) = (each for each in POD["volumes"] if each["name"] in mounts)
-    for file, text in BY_NAME["ConfigMap", volume["configMap"]["name"]]["data"].items():
-        (folder / mounts[volume["name"]][1:] / file).write_text(text)
-    return env
+MANUAL = (ROOT / "docs/operate/kubernetes.md").read_text()
 
 
 @pytest.mark.slow
@@ -99,33 +78,6 @@ def test_names_ports_and_sizes_agree(tmp_path):
         assert {each["port"] for each in service["spec"]["ports"]} >= {7450, 7452, 7453}
     (claim,) = STATEFUL_SET["volumeClaimTemplates"]
     assert parse_size(claim["spec"]["resources"]["requests"]["storage"] + "B") > 2 * loaded.quota_bytes
-
-
-@pytest.fixture
-def five_pods(tmp_path):
-    ports = {f"holdfast-{number}": port for number, port in enumerate(free_ports(5, run=3))}
-
-    def on_loopback(found):
-        numbers = (str(ports[found[1]] + int(port) - 7450) for port in found[2].split("/"))
-        return f"127.0.0.1:{'/'.join(numbers)}"
-
-    made = []
-    for name, port in ports.items():
-        env = {
-            variable: re.sub(r"(holdfast-\d)\.holdfast-brokers\.shop\.svc:([\d/]+)", on_loopback, text)
-            for variable, text in environment(name, tmp_path / name).items()
-        }
-        for offset, setting in enumerate(("LISTEN", "PEER_LISTEN", "TELEMETRY_PROMETHEUS")):
-            env[f"HOLDFAST_{setting}"] = f"127.0.0.1:{port + offset}"
-        made.append(Process(CONTAINER["args"], env, port, tmp_path / name / "log"))
-    yield made
-    for pod in made:
-        pod.kill()
-
-
-@pytest.fixture
-def pods(five_pods):
-    return five_pods[: len(NAMES)]
 
 
 @pytest.mark.slow
@@ -165,19 +117,6 @@ def test_start_rolling_update_and_lost_majority(pods, tmp_path, capsys):
     assert pods[0].passes(LIVENESS)
     pods[1].start()
     pods[0].wait(READINESS)
-
-
-def start(pods):
-    for pod in pods:
-        pod.start()
-    for pod in pods:
-        pod.wait(STARTUP)
-
-
-def lose_volumes(pods):
-    for pod in pods:
-        pod.kill()
-        shutil.rmtree(pod.env["HOLDFAST_DATA_DIR"])
 
 
 def add(pods, member):

@@ -12,13 +12,12 @@ from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
 from tests.support.waiting import eventually_sync
 
-from .kit import Process
-from .test_kubernetes import five_pods, lose_volumes, pods, start  # noqa: F401
-from .test_systemd import SETTINGS
+from .kit import SETTINGS, Process
+from .pods import lose_volumes, start
 
 
 @pytest.fixture
-def east(pods):  # noqa: F811
+def east(pods):
     for pod in pods:
         pod.env["HOLDFAST_SITE"] = "east"
     return pods

@@ -26,10 +26,9 @@ from holdfast.rpc.process import logs, server
 from holdfast.storage.data_directory import DataDirectory
 from holdfast.storage.directory_lock import DirectoryLock
 
-from .kit import ROOT, Process
+from .kit import ROOT, SETTINGS, Process
 
 UNIT = (ROOT / "deploy/systemd/holdfast.service").read_text()
-SETTINGS = ROOT / "deploy/systemd/holdfast.toml"
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")

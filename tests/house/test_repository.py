@@ -124,3 +124,8 @@ def test_the_demo_installs_no_tools_for_development():
 
     assert re.findall(r"make-venv.sh .* (\w+)", planned("demo")) == ["runtime"]
     assert re.findall(r"make-venv.sh .* (\w+)", planned("test-quick")) == ["dev"]
+
+
+def test_no_test_file_imports_from_another() -> None:
+    statement = re.compile(r"^\s*(from|import) (tests|\.)[\w.]*( import )?\btest_", re.MULTILINE)
+    assert [path for path in (ROOT / "tests").rglob("*.py") if statement.search(path.read_text())] == []
