@@ -255,7 +255,8 @@ def of_groups(
         )
     explained = {*stuck, *on_time}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
-    for group in late[:limit]:
+    # Groups that work through a backlog must not take the places of those whose workers have died.
+    for group in sorted(late, key=lambda it: bool(it.members))[:limit]:
         advice = (
             "See what its records wait for."
             if group.members

@@ -7,7 +7,7 @@ import html
 import json
 import re
 import shlex
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
@@ -90,6 +90,20 @@ async def test_the_vacuum_notice_ranks_below_the_problems_of_groups(shop, monkey
     await shop.test.advance(120)
     page = await get(shop, "/")
     assert page.index("Group billing is") < page.index("may still hold erased records")
+
+
+@pytest.mark.slow
+async def test_busy_groups_do_not_hide_a_group_without_workers(shop):
+    async with AsyncExitStack() as members:
+        await shop.bus.publish_many("large", [b"1", b"2"])
+        for name in ("a", "b", "c"):
+            await shop.bus.create_group(name, GroupDefinition(topics=["large"], ordering="none"))
+            await anext(aiter(await members.enter_async_context(shop.bus.join(name, max_in_flight=1))))
+        await shop.test.advance(10)
+        await shop.bus.publish("orders", b"1")
+        await shop.test.advance(70)
+        page = await get(shop, "/")
+        assert page.index("Group billing is") < page.index("See what its records wait for")
 
 
 @pytest.mark.slow
