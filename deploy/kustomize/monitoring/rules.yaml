@@ -223,7 +223,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: 'Records of {{ $labels.topic }} are stuck in group {{ $labels.group }}'
-            description: 'They keep failing, are parked or hang, and may hold back later records. For the cause, run: holdfast group retries {{ $labels.group }}'
+            description: 'They keep failing, are parked or hang, and may hold back later records. For the error or the worker, run: holdfast doctor'
             runbook_url: docs/operate/on-call.md#holdfastkeystuck
 
         # The wait is longer than those above, so that an alert that names the cause fires instead.

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from holdfast import GroupDefinition
-from tests.support.prometheus import RULES, STEP_S, needs_promtool
+from tests.support.prometheus import RULES, STEP_S, alert_rules, needs_promtool
 from tests.support.waiting import eventually
 
 from .rows_readers import group, handle, succeed
@@ -108,3 +108,16 @@ async def test_a_leader_that_prometheus_has_lost_is_not_reported_as_an_outage(sc
     scene.undiscovered.add((await eventually(bus.cluster_health, lambda it: it.leader_id)).leader_id)
     await scene.watch(4)
     assert list(await scene.firing()) == ["BrokerDown"]
+
+
+@pytest.mark.release
+async def test_the_advice_for_a_hung_call_names_its_worker(scene, capsys):
+    bus = await group(scene)
+    async with bus.join("billing", name="worker-7") as member:
+        await anext(aiter(member))
+        await scene.watch(9)
+        assert list(await scene.firing()) == ["KeyStuck"]
+        (rule,) = (each for each in alert_rules() if each["alert"] == "HoldfastKeyStuck")
+        line = rule["annotations"]["description"].partition("run: ")[2]
+        await scene.run(line.replace("{{ $labels.group }}", "billing"), status=3)
+        assert "worker-7" in capsys.readouterr().out
