@@ -261,13 +261,14 @@ groups:
           runbook_url: docs/operate/on-call.md#holdfastlimitnearlyreached
 
       # Planned retries are no failures, and a share of fewer than 20 attempts says little.
+      # The range is shorter than the wait, so failures that have ended raise no alert.
       - alert: HoldfastRetryStorm
         expr: >-
           sum by (group) (
-            rate(holdfast_settle_nacks_total[5m]) - rate(holdfast_settle_postponed_total[5m])
-            or rate(holdfast_settle_nacks_total[5m])
+            rate(holdfast_settle_nacks_total[2m]) - rate(holdfast_settle_postponed_total[2m])
+            or rate(holdfast_settle_nacks_total[2m])
           )
-          > 0.2 * clamp_min(sum by (group) (rate(holdfast_deliver_records_total[5m])), 20 / 300)
+          > 0.2 * clamp_min(sum by (group) (rate(holdfast_deliver_records_total[2m])), 20 / 120)
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -4,11 +4,11 @@ import re
 
 import pytest
 
-from holdfast import GroupDefinition
+from holdfast import GroupDefinition, Retry
 from tests.support.prometheus import RULES, STEP_S, alert_rules, needs_promtool
 from tests.support.waiting import eventually
 
-from .rows_readers import group, handle, succeed
+from .rows_readers import fail, group, handle, succeed
 from .scene import Scene
 
 pytestmark = [needs_promtool, pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
@@ -121,3 +121,14 @@ async def test_the_advice_for_a_hung_call_names_its_worker(scene, capsys):
         line = rule["annotations"]["description"].partition("run: ")[2]
         await scene.run(line.replace("{{ $labels.group }}", "billing"), status=3)
         assert "worker-7" in capsys.readouterr().out
+
+
+@pytest.mark.release
+async def test_a_short_outage_in_a_quiet_group_raises_no_alert_after_its_end(scene):
+    bus = await group(scene, 4, ordering="key", retry=Retry(initial=10, maximum=10))
+    for _ in range(4):
+        await fail(bus)
+        await scene.watch(0.25)
+    await handle(bus)
+    await scene.watch(7)
+    assert await scene.firing() == {}
