@@ -276,7 +276,7 @@ class _LocalHost:
     def look(self, *_: object) -> None:
         pass
 
-    heard = look
+    on_progress = look
 
     def end(self, error: HoldfastError) -> None:
         self.ended = error

@@ -195,3 +195,14 @@ async def test_retention_follows_virtual_time() -> None:
         assert values(test, "brief") == [b"1"]
         await test.advance(3_000)
         assert values(test, "brief") == []
+
+
+async def test_the_broker_logs_no_error_while_it_serves_a_group(caplog: pytest.LogCaptureFixture) -> None:
+    bus = holdfast.connect("broker.invalid:7450")
+    async with TestBus(bus):
+        await bus.create_topic("orders", partitions=1)
+        await bus.create_group("billing", GroupDefinition(topics=["orders"]))
+        await bus.publish("orders", b"1")
+        async with bus.join("billing") as member:
+            await (await anext(aiter(member))).ack()
+    assert [each.message for each in caplog.records if each.levelname == "ERROR"] == []
