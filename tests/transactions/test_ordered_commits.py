@@ -365,13 +365,15 @@ def test_calls_take_effect_once_and_in_order_despite_lost_answers_and_crashes(wi
     process, lost = stage.program(), []
 
     async def lose(request, send, tries):
-        if (kind := chance.random()) > 0.3:
+        # For three of every five seconds, which is more than a round of retries, no answer arrives.
+        if process.loop.time() % 5 > 3 and chance.random() > 0.3:
             return await send()
-        if kind < 0.15:
+        if chance.random() < 0.2:
             await send()
         else:
             lost.append(send)
-        tries.uncertain = True
+        if tries is not None:  # A revocation does not track its tries.
+            tries.uncertain = True
         raise UnavailableError("the connection broke")
 
     async def call(bus, number, name, timeout):
@@ -389,7 +391,7 @@ def test_calls_take_effect_once_and_in_order_despite_lost_answers_and_crashes(wi
                 calls += start(call(bus, number, name, 0.3 if number % 10 == 5 else 50))
                 if number % 10 == 9:
                     calls[-1 - chance.randrange(3)].cancel()
-                    await asyncio.sleep(chance.random() / 3)
+                    await asyncio.sleep(chance.random() * 2)
             results = await asyncio.gather(*calls, return_exceptions=True)
             done = {n: each for n, each in enumerate(results) if not isinstance(each, BaseException)}
             assert set(done) >= {n for n in range(150) if n % 10 < 5}
