@@ -257,7 +257,7 @@ class Appender:
             else:
                 request.producer_id = self._producer_id
                 batch.base_sequence = self._sequences.get(partition, 0)
-        # Old brokers silently ignore idempotency keys. Their topics are recognised by having no key TTL.
+        # Old brokers would silently ignore the idempotency keys. Only such brokers report no key TTL.
         if not request.producer_id and not self._key_seconds:
             raise FailedPreconditionError(idempotency_ttl_advice(self._topic))
         return request
@@ -317,12 +317,13 @@ class Appender:
                 uncertain = uncertain or is_uncertain(error)
             self._leader = None
             refused = isinstance(error, _REFUSALS) and not error.retriable
-            if not uncertain or refused:  # In both cases, no earlier attempt was stored either.
+            # Nothing was stored if every attempt certainly failed, or if the request itself is invalid.
+            if not uncertain or refused:
                 self.doubtful = 0
             if not error.retriable and not isinstance(error, InternalError):
                 raise error
             if uncertain and not request.producer_id:
-                # Brokers recognise a duplicate only within the key TTL after the first attempt.
+                # Stop retrying after the key TTL, because brokers would then store a duplicate.
                 until = min(until, began + self._key_seconds)
             delay = backoff.delay(error)
             if loop.time() + delay >= until:

@@ -408,7 +408,7 @@ class Client(
         else:
             credentials = self._connected.credentials
             shared = {each.address: each for each in self._connected.endpoints}
-        # The survey opens its own endpoints for brokers of another history, which the connection drops.
+        # The connection drops brokers of another history, so the survey opens its own endpoints for them.
         own: dict[str, Endpoint] = {}
 
         def endpoint(address: str) -> Endpoint:

@@ -24,8 +24,8 @@ _MAX_MESSAGE_BYTES = 64 << 20
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", _MAX_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", _MAX_MESSAGE_BYTES),
-    # gRPC's probes keep doubling the receive window, which a slow replay then fills with hundreds of MB.
-    # This fixed window for each call is the size at which the probes would begin.
+    # The probes are off, because they keep doubling the receive window, which a slow replay then fills with
+    # hundreds of MB. Each call gets a fixed window instead, of the size at which the probes would begin.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 4 << 20),
     # Pings detect a broker that has gone silent, such as a frozen process or a network that drops packets.
@@ -38,8 +38,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     # A broker is often back within milliseconds, so gRPC's default backoff (1 s to 2 min) is too slow.
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 500),
-    # Despite its name this is the timeout of one attempt to connect. TCP, TLS and HTTP/2 need up to four
-    # round trips. A longer one would hold up the first call to a broker whose host is down.
+    # Despite its name, this is the timeout of one attempt to connect. TCP, TLS and HTTP/2 need up to four
+    # round trips. A longer timeout would hold up the first call to a broker whose host is down.
     ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.enable_retries", 0),
     ("grpc.enable_http_proxy", 0),

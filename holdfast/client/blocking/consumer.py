@@ -34,7 +34,7 @@ class SyncConsumer(ABC, Generic[_M]):
         self._loop = loop
         self._run = run
         self._fetched = Fetched()
-        #: Records refer to this object, not to the application's handle, so that the handle can be freed.
+        #: Records refer to this object and not to the application's handle, so that the handle can be freed.
         self._itself = self
 
     def _handle(self) -> Self:

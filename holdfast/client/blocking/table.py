@@ -59,7 +59,7 @@ class SyncTable(RowsView[_V]):
             return self._table.changes()
 
         changes = self._inner.run(begin())
-        # A generator would end at a value that fails to decode, whereas this iterator can continue.
+        # This is no generator, because a generator would end at the first value that fails to decode.
         return TimedIterator(lambda limit: iter(lambda: self._inner.run(limit.next_of(changes)), None))
 
     def __repr__(self) -> str:

@@ -70,7 +70,7 @@ class ThreadedClient:
 
     @property
     def _opening(self) -> threading.RLock:
-        # gunicorn may enable gevent late, and a lock that was created before would not block greenlets.
+        # A lock made before gunicorn enables gevent would not block greenlets, so gevent gets its own lock.
         return self._opening_locks.setdefault(uses_gevent(), threading.RLock())
 
     def open(self) -> LoopThread:
@@ -205,7 +205,8 @@ class ThreadedClient:
             self._lost = self._lost or error
         finally:
             await self.client._close(failed=failed)
-            self._hand_over()  # The closed client refuses the blocked records, which logs their loss.
+            # Offer the blocked records to the closed client, so that each refusal is logged as a loss.
+            self._hand_over()
 
     def finish(self, seconds: float) -> str:
         """Deliver the unsent records at the program's exit, within a time limit. Return any error's text."""
@@ -222,7 +223,7 @@ class ThreadedClient:
         except TimeoutError:
             unsent = len(self._handed) + sum(map(len, list(self._blocked.values())))
             return f"{unsent} more were not sent" if unsent else "no broker answers"
-        except Exception as error:  # noqa: BLE001  (the program ends: it is told, and the others follow)
+        except Exception as error:  # noqa: BLE001  (the other clients must still finish)
             return str(error)
         return ""
 
@@ -300,7 +301,7 @@ class ThreadedClient:
             context.run(self.client.send, *arguments, **options)
         except OverloadedError:
             return False
-        except Exception as error:  # noqa: BLE001  (those behind it must not wait for it)
+        except Exception as error:  # noqa: BLE001  (one bad record must not block later records)
             self._lost = self._lost or error
             self._failed_sends.log(str(arguments[0]), error, time.monotonic())
         return True
@@ -310,7 +311,7 @@ class ThreadedClient:
         self._hand_over()
         while self._blocked if topic is None else str(topic) in self._blocked:
             await self.client.drain(topic)
-            # While a broker refuses records, `drain` may return at once. Other tasks must still run.
+            # Yield to other tasks, because `drain` may return without waiting while a broker refuses records.
             await asyncio.sleep(0)
             self._hand_over()
 

@@ -29,15 +29,16 @@ logger = logging.getLogger("holdfast.backup.taking")
 
 #: A backup keeps retrying for this long after the last data arrived.
 _PATIENCE_S = 30.0
-#: A broker that sends nothing for this long is given up. The time allows it to fetch a damaged row.
+#: The backup gives up on a broker after this much silence. A working broker may need that long to fetch a
+#: good copy of a damaged row.
 _SILENCE_S = 60.0
 _ASK_S = 2.0
 
 #: The tables are copied again once the log since their last copy exceeds both this many bytes and this
-#: multiple of their size. A restore then applies little of the log, and tables stay a small part of a backup.
+#: multiple of the tables' size. This keeps a restore short without filling the backup with copies of tables.
 _TABLES_AFTER = 64 << 20
 _TABLES_SHARE = 4
-#: The broker compares the last entry of each of this many log files with its own log.
+#: The broker checks that the backup continues its own log, by the last entries of this many log files.
 _MARKS = 16
 
 #: A progress callback, which receives the number of bytes received so far.
@@ -66,7 +67,7 @@ class Taking:
         self._added: list[Segment] = []
         #: The damaged files that no point refers to.
         self._damaged: list[str] = []
-        #: This backup holds the target's lock, so no other backup can run at the same time.
+        #: Whether this backup holds the target's lock, which keeps other backups from running meanwhile.
         self._alone = False
 
     async def run(self) -> Point:
@@ -103,7 +104,7 @@ class Taking:
     def _adopt(self, catalog: Catalog) -> None:
         """Find files of log entries that a run has left that did not end."""
         named = {segment.name for segment in catalog.log()}
-        # If only the recent points were read, older files may belong to points that were not read.
+        # If only the recent points were read, skip older files, which may belong to the unread points.
         known = 0 if catalog.whole else catalog.points[0].index
         for name in sorted(catalog.names, key=first_of):
             if name.startswith("log/") and name not in named and first_of(name) > known:
@@ -173,7 +174,7 @@ class Taking:
                 raise ClosedError("the client has been closed") from None
             except (DeadlineExceededError, CorruptBatchError) as failed:
                 error = failed
-            # While the archive is down, new log entries and tables do not count as progress.
+            # If the archive failed, only new objects extend the deadline, not new log entries or tables.
             archive_failed = "object" in error.metadata
             if len(catalog.objects) > objects or (self._received > before and not archive_failed):
                 deadline = loop.time() + _PATIENCE_S

@@ -135,7 +135,7 @@ class MonitoringCalls(Calls):
         )
         await self._connected.call(Monitoring.ReportOutbox, report, timeout)
         if report.topic and not (report.rows or report.age_seconds):
-            # Every broker is told, or an old report at another broker would count again after a restart.
+            # Tell every broker, or a broker that kept an old report would show it again after a restart.
             async with self._survey(_CLEARING_SECONDS) as survey:
                 addresses = [each.address for each in self._connected.endpoints]
                 await survey.ask(addresses, Monitoring.ReportOutbox, report)

@@ -76,11 +76,12 @@ class ReceiveCalls(Calls):
         await check_filter_level(self._connected, request.definition, seconds)
         has_outcomes, settled = bool(outcomes.acks or outcomes.nacks), None
         if has_outcomes and self._ignores_settle:
-            # Settle first, or the call would wait for records that are blocked by the unsettled ones.
+            # Settle first, or Receive would wait for records that are blocked behind the unsettled records.
             settled = await self._connected.call(EventBus.Settle, outcomes, timeout)
             outcomes.Clear()
         if has_outcomes or self._ignores_settle is None:
-            request.settle.CopyFrom(outcomes)  # Even an empty field shows whether the broker supports it.
+            # The field is sent even if it is empty, because the answer shows whether the broker supports it.
+            request.settle.CopyFrom(outcomes)
         waiting = request.wait_ms / 1000
         answer = await self._connected.call(
             EventBus.Receive, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS

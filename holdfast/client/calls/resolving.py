@@ -20,7 +20,7 @@ from holdfast.v1 import bus_pb2, groups_pb2
 from holdfast.v1.methods import EventBus, Groups
 
 _MAX_MORE = 250
-#: This stays below the 4,096 runs of offsets that one transaction can settle.
+#: One transaction skips at most this many records, because it can settle only 4,096 runs of offsets.
 _MAX_SKIPPED = 4_000
 
 

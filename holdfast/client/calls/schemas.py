@@ -38,7 +38,7 @@ logger = logging.getLogger("holdfast.client.schemas")
 
 _MAX_PROBLEMS = 100
 _COUNT_SECONDS = 2.0
-#: Setting a schema is tried this often, because services that start together may set it at the same time.
+#: ``set_schema`` makes up to this many attempts, because services that start together may race to set it.
 _SET_ATTEMPTS = 5
 
 
@@ -109,7 +109,7 @@ class SchemaCalls(Calls):
                 )
                 break
             except PermissionDeniedError:
-                # An upgrade of pydantic can change the text, and must not stop a worker without `manage`.
+                # A pydantic upgrade may reword the schema, which must not stop a worker without `manage`.
                 if not plan.is_cosmetic or request.warn_only != present.schema.warn_only:
                     raise
                 info.warnings.append("the rules are unchanged, and storing their new text needs `manage`")

@@ -37,7 +37,7 @@ from holdfast.v1.methods import Cluster, Topics
 
 logger = logging.getLogger(__name__)
 
-#: Brokers reset these settings when an update omits them. They keep settings whose fields are optional.
+#: Brokers reset these settings when an update omits them. Omitted ``optional`` fields keep their values.
 _RESET_IF_ABSENT = [
     field.name for field in topics_pb2.TopicLimits.DESCRIPTOR.fields if not field.has_presence
 ]
@@ -106,7 +106,7 @@ class TopicCalls(Calls):
         except TopicExistsError:
             if not tries.uncertain:
                 raise
-            # An earlier attempt of this call may have created the topic. Then it has the wanted settings.
+            # An earlier attempt may have created the topic, so accept the topic if its partitions match.
             created = await self.topic(name, timeout=timeout)
             if partitions and created.partitions != partitions:
                 raise
@@ -272,7 +272,7 @@ class TopicCalls(Calls):
             await self._connected.call(Topics.DeleteTopic, request, timeout, tries)
         except UnknownTopicError:
             if not tries.uncertain:
-                raise  # Otherwise an earlier attempt of this call has deleted the topic.
+                raise  # After an uncertain attempt, this error means that the attempt deleted the topic.
         self._forget(name)
 
     async def status(self, *, timeout: Duration | None = None) -> ClusterInfo:

@@ -15,7 +15,7 @@ class Credits:
 
     #: The maximum number of delivered records that are not settled.
     max_in_flight: int
-    #: The prefetch limit in bytes. It is 0 if there is none, or if the application queues records itself.
+    #: The prefetch limit in bytes. It is 0 if there is no limit, or if the application has its own queue.
     max_bytes: int = 0
     #: The number of records that may still be taken after ``resume(limit)``. None means no limit.
     limit: int | None = None

@@ -36,7 +36,8 @@ class Delivered:
     def records(self) -> list[Record]:
         """Return one record for each offset."""
         if callable(self._records):
-            with CollectorPause():  # Garbage collection would take a fifth of a consumer's time.
+            # Without the pause, garbage collection would take a fifth of a consumer's time.
+            with CollectorPause():
                 self._records = list(self._records())
         return self._records
 

@@ -29,9 +29,10 @@ logger = logging.getLogger("holdfast.client.group_stream")
 #: After this much silence, the member checks for a new leader.
 _SILENCE_SECONDS = 1.0
 
-#: An idle member whose process was paused skips the check of its leader at most this many times in a row.
+#: After its process was paused, an idle member skips the call to its leader at most this many times in a row.
 _UNCHECKED_ROUNDS = 20
-#: The pause after an internal error. It is fixed, as each join resets the backoff, and shorter than a lease.
+#: The pause before a member rejoins after an internal error. It is shorter than a lease. The backoff cannot
+#: serve here, because each successful join resets it.
 _AFTER_A_BUG_SECONDS = 1.0
 #: A fork waits this long for the leader's answer before it disconnects a member.
 _PREPARE_SECONDS = 5.0
@@ -172,7 +173,8 @@ class GroupStream(Link):
         if core.phase is Phase.LEAVING:
             await self._send(call, bus_pb2.SubscribeRequest(leave=bus_pb2.Leave()))
             await call.done_writing()
-            await asyncio.Event().wait()  # The reading task ends the call.
+            # Wait here until this task is cancelled, after the reading task has seen the stream end.
+            await asyncio.Event().wait()
         if self.loop.time() >= heartbeat_at or not (core.leases.is_asking or core.leases.is_valid()):
             await self._send(call, core.heartbeat(self.loop.time()))
 
@@ -197,7 +199,7 @@ class GroupStream(Link):
                 backoff.reset()
                 self._flush.set()
             elif kind == "delivery" and not self.core.credits.granted:
-                # Send credits before the next read, which would delay them by 5% of a round trip.
+                # Let new credits go out before the next read, which would delay them by 5% of a round trip.
                 await asyncio.sleep(0)  # This lets the application run.
                 await asyncio.sleep(0)  # This lets the writing task run.
 
@@ -240,7 +242,8 @@ class GroupStream(Link):
             if is_bug:
                 logger.warning("a member's stream to %s has failed; it joins again: %s", self._server, error)
             if FORKS.under_way:
-                await FORKS.wait(self.timeout)  # A backoff could outlast the member's leases.
+                # Rejoin right after the fork, because the leases could expire during a backoff.
+                await FORKS.wait(self.timeout)
             else:
                 await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
 
@@ -305,11 +308,11 @@ class GroupStream(Link):
             if self.core.is_assigned:
                 self.core.leases.pulse()
             self._each_second(now)
-            # An idle member can check less often, because a new leader can take nothing away from it.
+            # An idle member holds nothing that a new leader could give to others, so it can check less often.
             is_idle = not (self.core.records.open or self.core.hello.lets_go)
             if self._stood_still(now) and is_idle and unchecked < _UNCHECKED_ROUNDS:
-                # Skip the call to the leader, which the next message will check anyway. Otherwise idle
-                # members on an overloaded machine would keep calling their leader.
+                # Ask only the other brokers, or idle members on an overloaded machine would keep calling
+                # their leader. `_read` still makes the full check before it accepts the next message.
                 unchecked += 1
                 await self._check_leader(besides=self._server)
                 continue

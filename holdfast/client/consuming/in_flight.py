@@ -20,7 +20,7 @@ from holdfast.v1 import bus_pb2
 
 _OFFSET = itemgetter(2)
 
-#: A partition forgets its late acks if it has more than this many. Their records are then handled again.
+#: A partition with more late acks (``State.LATE``) than this forgets them, and the records are handled again.
 MAX_LATE = 200_000
 
 #: These aliases save time, because in Python 3.11 reading a member of an Enum costs as much as a call.
@@ -154,7 +154,7 @@ class InFlightRecords:
             if earlier.state is _BEGUN:
                 self._emit_lost(partition, offset)
             elif earlier.state is _UNCLAIMED:
-                # The application still has the earlier delivery of the record, whose outcome must count.
+                # Keep `since`, so that the outcome of the earlier delivery, which is still running, counts.
                 waiting = Hold(_WAITING, waiting.ticket, earlier.since)
         partition.records[offset] = waiting
         self.open += 1
@@ -178,7 +178,7 @@ class InFlightRecords:
         """
         first = min(partition.failed)
         if offsets[0] > first:
-            # Release the records, so that the broker delivers them again in any case.
+            # Release the dropped records, or the broker might keep them leased and never deliver them again.
             partition.failed[offsets[0]] = self.settles.nack(partition, ticket, offsets[0], RELEASE)
             return True
         if offsets[-1] >= first:
@@ -206,7 +206,8 @@ class InFlightRecords:
                     self._note_late(partition, ticket, [at for at in offsets if at in refused])
             if len(partition.records) > MAX_LATE + self.open:
                 self._lose(partition, (State.LATE,))
-        # Other refusals concern lease extensions of records that were already reported as lost.
+        # A refusal for an unknown partition is left out. It concerns only the lease extension of a record
+        # that was already reported as lost.
         ids = {it.alias: it.partition_id for it in reports} | {n: it.id for n, it in self.aliases.items()}
         return [(ids[each.slot], each) for each in settled.refusals if each.slot in ids]
 
@@ -255,8 +256,9 @@ class InFlightRecords:
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
                     self._emit_lost(partition, offset)
-                # The broker also denies a claim whose ack it has stored, so an ack that was sent may have
-                # counted. The ack of a plain subscriber counts when the record is delivered again.
+                # Decide whether the ack certainly did not count. An ack that was sent may have counted
+                # despite a denied claim, because the broker also denies the claim of a settled record. The
+                # ack of a plain subscriber counts later, when the record is delivered again.
                 is_void = comes_again if offset in granted else self._claims_work and not hold.was_sent
                 if is_void and hold.state is State.DECIDED and hold.verdict is ACK:
                     self._emit(Refused(partition.id, offset, offset, Validity.OVER))
@@ -489,6 +491,7 @@ class InFlightRecords:
             if not ticket.lease and self.aliases[alias].predates_seek(ticket):
                 for offset in self.settles.acks.pop((alias, ticket)).offsets:
                     self._emit(Refused(self.aliases[alias].id, offset, offset, _BEFORE_SEEK))
-                    if offset not in self.aliases[alias].records:  # A release would hit a newer delivery too.
+                    # Skip a record that was delivered again, because the release would end that delivery too.
+                    if offset not in self.aliases[alias].records:
                         self.settles.nack(self.aliases[alias], ticket, offset, RELEASE)
         return self.settles.collect(even_empty=even_empty)

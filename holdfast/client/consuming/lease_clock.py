@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-#: This Settle number marks a *probe*: an empty Settle that the leader answers at once. It is the highest.
+#: The highest Settle number. It marks a *probe*: an empty Settle that the leader answers at once.
 PROBE = 1 << 62
-#: Leases are trusted at most this long, because a broker's keepalive then ends a frozen process's stream.
+#: Leases are trusted at most this long, because a broker's keepalive check ends the stream of a process that
+#: is frozen for longer.
 MAX_TRUST_SECONDS = 15.0
-#: A member that was paused or disconnected for longer may have lost its leases: leaders wait only 1.5 s.
+#: After a pause or disconnection longer than this, the leases may be lost, because leaders wait only 1.5 s.
 AWAY_SECONDS = 1.4
 
 
@@ -60,7 +61,8 @@ class LeaseClock:
             self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
             if is_probe:
                 if now - self._last_gap_us < MAX_TRUST_SECONDS * 1e6:
-                    # Tolerate gaps briefly, or a program that often blocks would never begin a record.
+                    # This is the second recent gap, so ignore gaps for a while. Otherwise a program that
+                    # often blocks would never begin a record.
                     self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
                 self._last_gap_us = now
 

@@ -28,11 +28,12 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
 
-#: An older broker may confirm a pause before it sends its last at-most-once records. They get this long.
+#: The member waits this long for the last at-most-once records, which an older broker may send after it has
+#: confirmed a pause.
 _SILENCE_SECONDS = 0.05
 
-#: This callback removes the cause of a refused join. It returns the definition for the next join, or None,
-#: and whether that join is forbidden to create the group.
+#: This callback removes the cause of a refused join. It returns a pair: the definition for the next join (or
+#: None), and True if that join must not create the group.
 OnRefusal: TypeAlias = Callable[
     [Connection, HoldfastError], Awaitable[tuple[bus_pb2.GroupDefinition | None, bool]]
 ]
@@ -203,8 +204,9 @@ class Link(ABC):
         """
         core = self.core
         await self._until(lambda: core.is_assigned or not core.credits.granted)
-        # The first request may overtake the pause, so a second one waits until the last records are settled.
-        # Brokers before release 0.8 answer that request before they send the records, so they need a third.
+        # Ask the leader three times to confirm its pending writes. The first request may overtake the pause,
+        # so only the second is sure to follow the last records. Brokers before release 0.8 answer the second
+        # request before they send those records, so a third request follows after a short wait.
         for silence in (0.0, 0.0, _SILENCE_SECONDS):
             await asyncio.sleep(silence)
             core.follow_writes()

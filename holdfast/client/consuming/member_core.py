@@ -127,7 +127,7 @@ class MemberCore:
         #: The buffered deliveries, each with its partition and the WAITING and BEGUN states of its records.
         self.queue: deque[tuple[PartitionState, Hold, Hold, Delivered]] = deque()
         self._at = 0  # This many records of the first entry have been taken.
-        #: The claims that the broker's Welcome has granted. It is None after the first assignment.
+        #: The claims that the broker's Welcome has granted. The first assignment applies them and sets None.
         self._kept: list[bus_pb2.Holding] | None = []
         #: The number of waiting records that broken connections have dropped since the last Welcome.
         self._dropped = 0
@@ -221,7 +221,7 @@ class MemberCore:
                 if self.credits.limit is not None:
                     self.credits.limit -= 1
                 if records.settled_before:
-                    # No ack will follow that could carry the new credit.
+                    # Send the new credit by itself, because an at-most-once record has no ack to carry it.
                     self.decisions.append(Signal.FLUSH_SOON)
                 return record
         return None
@@ -257,7 +257,7 @@ class MemberCore:
                     reader.ack(record)
                 if self._at != at or queue[0] is not front or credits.limit is not None:
                     break  # Another task took records, the connection broke, or the application set a limit.
-                # Only expiring leases can stop this loop. Calling `obstacle` for each record would cost 20%.
+                # Calling `obstacle` for each record would cost 20%, so check only if a lease could expire.
                 if (view.max_lease_ms or not is_confirmed()) and not self.takes_in_bulk:
                     break
 
@@ -402,7 +402,7 @@ class MemberCore:
         if self._letting_go:
             going, self._letting_go = self._letting_go, []
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=going))
-        # A Leave message also pauses delivery, so a leaving member sends a Pause only while it still settles.
+        # Leave also pauses delivery, so a leaving member needs a Pause only while it still sends Settles.
         stays = self.phase < (Phase.LEAVING if settles else Phase.WAITS_TO_LEAVE)
         for pause in self.credits.pauses(reports_changes=stays, shrinks=self.hello.key_runs):
             yield bus_pb2.SubscribeRequest(pause=pause)
@@ -495,7 +495,8 @@ class MemberCore:
         view.is_ordered_by_key = definition.ordering == bus_pb2.ORDERING_KEY
         records.in_order = definition.ordering == bus_pb2.ORDERING_PARTITION
         once = definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
-        if records.settled_before != once:  # A group's semantics never change, so the group is a new one.
+        # A group cannot change its semantics, so this is a new group, and the old records are dropped.
+        if records.settled_before != once:
             records.settled_before, records.open = once, 0
             self.clear_queue()
         self.asks_for, self._kept, self._dropped = None, list(welcome.kept), 0
@@ -536,7 +537,8 @@ class MemberCore:
         answers = self.view.definition is not None and self.view.definition.ack_timeout_ms
         if self._records.settled_before or not (answers and self._checks_leases):
             return 0.0
-        # The ack timeout is three heartbeat intervals. A member learns of a new timeout only in this way.
+        # Derive the ack timeout from the heartbeat interval, which is a third of it. When the timeout
+        # changes, the broker sends only the new interval.
         return math.inf if self.hello.plain else 3 * self.view.heartbeat_s
 
     def _renew_leases(self) -> None:
@@ -581,7 +583,8 @@ class MemberCore:
             partition_id = ("", 0) if partition is None else partition.id
             parts.append((partition_id, sparse.slot, from_sparse(partition_id, sparse, data, source)))
         if self.hello.key_runs and not records.in_order:
-            parts.sort(key=lambda part: part[0])  # Brokers expect this order when they blame a crash.
+            # Brokers assume this order of handling when they decide which record caused a crash.
+            parts.sort(key=lambda part: part[0])
         for _, alias, delivered in parts:
             self._enqueue(alias, waiting, begun, delivered)
         if self.phase > Phase.ACTIVE:

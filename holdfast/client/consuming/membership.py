@@ -232,7 +232,7 @@ class Membership:
         Raises:
             TransactionRequiredError: the group is ``exactly_once``; the record stays unsettled.
         """
-        # This method runs for every record, so a cheap test comes before each call that it makes.
+        # This method runs for every record, so it tests a flag first to avoid most calls.
         if self._core.view.by_transaction:
             self.check_ack()
         self._core.ack(record)

@@ -45,7 +45,7 @@ class Validity(Enum):
     """Says whether a delivery of a record still counts, or why it does not."""
 
     VALID = auto()
-    #: A seek has ended the lease. A later leader would not know of the seek, so it must not get an ack.
+    #: A seek has ended the lease. The ack must not go to a later leader, which would not know of the seek.
     BEFORE_SEEK = auto()
     #: The record already has an outcome, or was taken from this member.
     OVER = auto()
@@ -74,7 +74,8 @@ class Ticket:
 
     number: int
     lease: int
-    #: The append times of each batch. They identify a copied record that has lost its delivery's number.
+    #: The append times of each batch. After a restore, they show whether a copied record, which lacks its
+    #: delivery's number, belongs to this delivery.
     append_times: list[Sequence[int]] = field(default_factory=list)
 
 

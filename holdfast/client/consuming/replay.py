@@ -57,7 +57,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
             request.resume.CopyFrom(to_position(resume, "resume").offsets)
         super().__init__(connection, request, topic, timeout, follow=follow)
         self._next: dict[int, int] = {}
-        #: The end offset of each partition at the time of the call. A replay that follows does not use them.
+        #: Each partition's end offset at the time of the call. A replay with ``follow=True`` ignores them.
         self._stops: dict[int, int] = {}
         self._first_offsets = 0
         self._topic_id = 0

@@ -34,17 +34,18 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A replay that does not follow is never idle, so a silence of this length means that its broker has failed.
+#: Without ``follow=True`` a replay is never idle, so a silence this long means that its broker has failed.
 _SILENCE_SECONDS = 5.0
-#: A replay that follows checks for a restore after this long without a message. Its broker may be left over
-#: from before the restore, and would then stay silent forever.
+#: A replay with ``follow=True`` checks for a restore after this long without a message. Its broker may be
+#: left over from before the restore, and would then stay silent forever.
 _IDLE_SECONDS = 10.0
-#: A replay that follows checks for an election this often. After one, its broker has this long to answer.
+#: A replay with ``follow=True`` checks this often whether a new leader was elected. After an election, the
+#: replay's broker has this long to answer.
 _ELECTION_SECONDS = 1.0
 #: A promoted standby cluster raises these errors if it lacks data that the replay has already read.
 _LACKS = (InvalidArgumentError, UnknownTopicError, UnknownPartitionError)
 
-#: A task that reads ahead stores an event in this variable. The event is set while its caller waits.
+#: A task that reads ahead keeps an event here. The event is set while the application waits for that task.
 caller_waits: ContextVar[asyncio.Event | None] = ContextVar("caller_waits", default=None)
 
 _Request = TypeVar("_Request", bus_pb2.ReplayRequest, bus_pb2.ReplayMergedRequest)
@@ -105,7 +106,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._deadline = 0.0
         #: The last error that a broker sent. It explains a timeout better than a failed connection does.
         self._broker_error: HoldfastError | None = None
-        #: The replay is tied to the cluster's present history, because its bounds may be offsets.
+        #: The replay notes the cluster's present history, because its bounds may be offsets of that history.
         self._history_changes = connection.history.changes
         #: The history of the last broker that has answered.
         self._history_id = b""
@@ -140,7 +141,7 @@ class ResumingReplay(ABC, Generic[_Request]):
             attempt = _Attempt(endpoint)
             call = nearer = watch = None
             try:
-                # A replay that follows could keep its slot for as long as a broker is silent.
+                # With `follow=True`, skip the throttle, because a silent broker would keep it occupied.
                 patience = self._deadline - loop.time()
                 async with nullcontext() if self._follow else connection.opening.slot(patience):
                     call = endpoint.replay(await self._prepare(attempt))
@@ -190,7 +191,7 @@ class ResumingReplay(ABC, Generic[_Request]):
             await self._connection.verify(attempt.endpoint)
         request = self._resumed() if self._begun else self._request
         if attempt.promoted:
-            # Only a broker that has caught up with its leader knows where the histories diverge.
+            # Read linearizably, because only an up-to-date broker knows where the histories diverge.
             request.history, request.linearizable = self._history_id, True
             self._name_reached(request)
         request.log_version = b"" if attempt.promoted else self._log_version
@@ -330,7 +331,7 @@ class ResumingReplay(ABC, Generic[_Request]):
             finally:
                 self._idle.cancel()
         else:
-            # The wait for a slot has used a part of the timeout.
+            # Allow only the time that is left, because the wait in the throttle counts towards the timeout.
             left = max(self._deadline - asyncio.get_running_loop().time(), _SILENCE_SECONDS)
             try:
                 async with asyncio.timeout(_SILENCE_SECONDS if self._begun else min(left, self._timeout)):

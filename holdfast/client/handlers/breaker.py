@@ -16,7 +16,8 @@ from holdfast.errors import InvalidArgumentError
 
 #: The longest pause of a handler in seconds, however often the handler goes on failing.
 MAX_REST = 300.0
-#: At least this many seconds pass between releases of a retry, because brokers count many as a failure.
+#: The breaker stays open at least this many seconds after it has released a retried record, because brokers
+#: count many releases of one record as a failure.
 _MIN_DEFERRAL = 5.0
 
 

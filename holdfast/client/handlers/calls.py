@@ -17,7 +17,8 @@ from holdfast.common.tasks import retrieve_exception
 logger = logging.getLogger(__name__)
 
 _THREADS = 4
-#: ``chain`` finds the current ``SideCalls`` here, which has to know when a chained function runs in a thread.
+#: Holds ``_run`` of the current ``SideCalls``. ``chain`` calls each function through it, because
+#: ``SideCalls`` must know when a function runs in a thread.
 _run_chained: ContextVar[Callable[[Callable[[Any], Any], object], Awaitable[None]]] = ContextVar("run")
 
 

@@ -80,7 +80,7 @@ def traced(verdict: Verdict, error: BaseException) -> Verdict:
         return verdict
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
-    # If a user's rule has replaced the message, the original must stay out of the traceback too.
+    # If a user's rule has replaced the message, keep the original message out of the traceback too.
     is_replaced = verdict.error != describe(error) and explicit(error) is None
     message = verdict.error if is_replaced else _message(error)
     return verdict._replace(error=with_traceback(verdict.error, error, message))

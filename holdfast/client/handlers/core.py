@@ -51,7 +51,8 @@ from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 #: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
-#: These bound the number and the total work of calls that await their commits, because a crash repeats them.
+#: At most this many calls, with this much handler time in total, may wait for their commits without a slot.
+#: The limits are low, because a crash repeats all of these calls.
 _MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.02
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
@@ -112,13 +113,14 @@ class RunnerCore:
         #: The job of the last delivered record, if that record is a suspect.
         self._suspect: Job | None = None
         self._threaded = threaded
-        #: The capacity never shrinks, so that the runner can still take, and then release, requested records.
+        #: The capacity never shrinks, so that the runner has room to take and release records that it has
+        #: already requested.
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
         #: The prefetch has grown, so surplus records may have to be released if the handler slows down.
         self._may_have_surplus = False
-        #: Waiting records are always handled, because at-most-once records cannot be released.
+        #: The runner keeps and handles all waiting records, because at-most-once records cannot be released.
         self._keeps = options.settled_before
         self._flow_control = FlowControl(options.breaker)
         self._verdicts = Verdicts(options)
@@ -139,7 +141,7 @@ class RunnerCore:
         #: The seconds that the handler took in each call that is COMMITTING.
         self.commit_seconds: dict[Call, float] = {}
         self._last_abandoned_at = -math.inf
-        #: With hooks, a partition's records are handled only between ``on_assigned`` and ``on_revoked``.
+        #: Whether the handler has hooks. If so, records run only between ``on_assigned`` and ``on_revoked``.
         self._hooked = options.on_assigned is not None or options.on_revoked is not None
         held = self._hooked or options.lets_go
         self._ownership = PartitionOwnership(self._queues, keeps=self._keeps) if held else None
@@ -236,7 +238,8 @@ class RunnerCore:
                 selected or not record.headers or is_for(options.group, record.topic, record.headers)
             )
             job = Job(record, self._queues.queue_id(record), most, now, handler, skip)
-            if skip and options.semantics != "exactly_once":  # With exactly_once, only a commit settles.
+            # With exactly_once, a skipped record is queued too, because only a commit can settle it.
+            if skip and options.semantics != "exactly_once":
                 self._settle(job, ACK, out)
             elif self._ownership and not self._ownership.accepts(record[:2], out) and self._hooked:
                 # This at-most-once record belongs to a partition that the member has lost meanwhile.
@@ -471,7 +474,8 @@ class RunnerCore:
     def _part(self, ownership: PartitionOwnership, now: float, out: list[Decision]) -> None:
         """Let go of the revoked partitions that are idle or overdue."""
         gone = ownership.part(self._busy_partitions, now, out)
-        # A record that came after the revocation shows that its partition stays, and needs ``on_assigned``.
+        # If records are still queued, they came after the revocation, so the member has kept their partition.
+        # Queue them again behind a new call of ``on_assigned``.
         for partition_id in () if self._keeps else gone:
             for job in sorted(self._queues.remove_partition(partition_id), key=lambda job: job.record.offset):
                 ownership.accepts(partition_id, out)
@@ -633,7 +637,8 @@ class RunnerCore:
             again: ask for another trial record if the breaker is half-open.
         """
         shut = self._phase is not _RUNNING or self._abandoned >= self._options.concurrency
-        # Release records during another runner's suspect, or they could expire or be lost in its crash.
+        # While another runner's suspect runs, release the waiting records. Otherwise their leases could
+        # expire, or the suspect could crash the worker that holds them.
         shut |= self.is_held and self._suspect is None
         self._flow_control.steer(out, shut=shut, again=again)
         if self._flow_control.shut and not self._keeps:
@@ -646,7 +651,8 @@ class RunnerCore:
         seconds = sum(now - call.since for call in calls if call.state is not _COMMITTING)
         if prefetch.note_running(seconds, len(calls)):
             out.append(Resize(prefetch.size))
-            # Brokers send released records back to this worker only if no other worker has a free slot.
+            # At the smallest prefetch, keep only the records that can run at once. Brokers send the released
+            # records back to this worker only if no other worker has a free slot.
             held = prefetch.size if prefetch.size > prefetch.least else self._options.at_once
         for call in calls:
             call.since = now

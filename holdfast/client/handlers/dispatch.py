@@ -40,7 +40,8 @@ class Dispatcher(Handler[Any, Any]):
         self.name = " + ".join(each.name for each in handlers)
         self.decode = self._refuse
         self.choose = self._choose
-        # Replays need a function for every type, because they count each acknowledged record as handled.
+        # The member joins replays only if each of its handlers takes part in them. Otherwise a replay would
+        # count the skipped records of the other types as handled.
         if not replay and all(each.for_replays for each in handlers):
             self.for_replays = Dispatcher(handlers, options.in_replays(), replay=True)
 
@@ -110,9 +111,10 @@ def tags_of(handler: AnyHandler, among: Sequence[AnyHandler]) -> list[dict[str, 
 
 def _deciding_tags(shape: Shape, others: Sequence[Shape]) -> dict[str, tuple[object, ...]]:
     names = {name for other in others for name in shape.differences(other)}
-    # Otherwise only constant fields are tags. A field with several values, such as a currency, is data.
+    # If no field tells the types apart, use the constant fields. A field with several allowed values, such as
+    # a currency, is data and not a tag.
     names = names or {name for name, values in shape.tags.items() if len(values) == 1}
-    # The tags are kept in tuples, because looking up a list or an object in a set raises an error.
+    # The values are tuples and not sets, because a record's field may be a list or dict, which is unhashable.
     return {name: tuple(shape.tags[name]) for name in names}
 
 

@@ -73,7 +73,7 @@ class FailureLog:
             call,
             [record],
             verdict=verdict,
-            # A new error is logged, because the parser's own error may quote the value.
+            # Log a fresh exception without a cause, because the parser's exception may quote the value.
             traceback=PayloadError(str(error)) if is_final else None,
         )
         if tags := self._unknown.describe(record):

@@ -14,7 +14,8 @@ from holdfast.settings.group_rules import max_unacked_after
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.v1.bus_pb2 import GroupDefinition
 
-#: These fields are not copied from the handler, because they are fixed, unsafe to change, or only extended.
+#: These fields are not copied from the handler. Each one is fixed, is unsafe to change, or is a list that the
+#: handler can only extend.
 _NOT_COPIED = ("topics", "patterns", "exclude", "semantics", "ordering", "where", "start")
 
 

@@ -96,7 +96,7 @@ class GroupSetup:
         join_once: Callable[[GroupDefinition], Awaitable[None]] = lambda _: asyncio.sleep(0),
     ) -> None:
         self._on_created, self._join_once = on_created, join_once
-        #: The worker may not create the group with ``PutGroup``, so its next join has to create the group.
+        #: Brokers have refused this worker's ``PutGroup``, so its next join has to create the group.
         self.creates_by_joining = False
         self._peers, self._now_us = peers, now_us
         self._lock = lock or asyncio.Lock()
@@ -147,7 +147,8 @@ class GroupSetup:
 
     async def _wait_for(self, connection: Connection, topic: str) -> None:
         options = self._handler.options
-        # Warn of the missing source topic, because the dead-letter topic is created once that exists.
+        # If this worker creates the dead-letter topic, that topic is missing only until the source topic
+        # exists. So the warning names the source topic first.
         sources = (
             self._wanted.topics[:1] if topic == options.dead_letter and options.create_dead_letter else []
         )
@@ -229,7 +230,7 @@ class GroupSetup:
                 await self._make_dead_letter_topic(options)
             if any([await _is_missing(connection, topic) for topic in new]):
                 continue
-            # Skip a handler that reads the wrong topic of a repartitioning. Its own join reports that.
+            # Leave out a peer that reads the wrong topic of a repartitioning. The peer's join reports it.
             if not (new and has.ByteSize() and await self._wrong_end(connection, wanted)):
                 ready.append(wanted)
         return combined([*ready, self._wanted])
@@ -242,7 +243,7 @@ class GroupSetup:
             except (PermissionDeniedError, UnauthenticatedError):
                 if len(self._peers) < 2:
                     raise
-                # Join with all peers' topics, because adding topics later would need `manage`.
+                # Create the group by a join with all peers' topics, as adding them later needs `manage`.
                 await self._join_once(whole)
         except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
             # Let the join create the group instead, because a join needs no `manage` grant.

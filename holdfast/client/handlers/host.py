@@ -100,7 +100,7 @@ class HandlerHost:
     @property
     def status(self) -> WorkerStatus:
         """Tell whether every handler can begin calls, and if not, why. Any thread may ask."""
-        # Blocking counts only once handlers run, because a lifespan may block for long to load a model.
+        # A blocked loop counts only once handlers run, because a lifespan may block while it loads a model.
         if self._runners and (watch := self._watch) and watch.blocked_seconds >= _BLOCKED_SECONDS:
             return WorkerStatus(WorkerState.STUCK, "the event loop is blocked")
         if self._exit_by is None:
@@ -228,7 +228,7 @@ class HandlerHost:
             self._loop.call_soon_threadsafe(self.stop, grace)
             return
         if not self._running:
-            with suppress(RuntimeError):  # Without a running loop, no run can be about to start.
+            with suppress(RuntimeError):  # Without a running loop, no task is about to call `run`.
                 asyncio.get_running_loop().call_soon(self._stop_other_task, grace, asyncio.current_task())
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:

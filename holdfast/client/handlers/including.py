@@ -59,7 +59,7 @@ def _warn_of_left_out(package: str, taken: Collection[AnyHandler]) -> None:
 
 def _defined_in(module: ModuleType) -> Iterator[AnyHandler]:
     for name, value in list(vars(module).items()):
-        # isinstance would evaluate lazy proxies, such as Django's settings.
+        # The test avoids `isinstance`, which would evaluate lazy proxies such as Django's settings.
         if issubclass(type(value), Handler) and not _is_imported(value, module):
             if name == "_":
                 logger.warning("module %s: only the last handler named _ is included", module.__name__)

@@ -31,7 +31,7 @@ _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, TransactionRefuse
 
 #: This function opens the transaction in which records are handled. Its commit settles the records.
 OpenTransaction: TypeAlias = Callable[[Sequence[Record]], AbstractAsyncContextManager[Any]]
-#: Maps each record of a batch that was not passed to the handler to the error that prevented it.
+#: Maps each record that was left out of a batch's call to the error that kept it from the handler.
 Apart: TypeAlias = dict[Job, BaseException]
 
 

@@ -51,7 +51,7 @@ class CallState(Enum):
     ABANDONED = auto()
 
 
-#: In Python 3.11, reading a member of an Enum costs as much as a call.
+#: These aliases save time, because in Python 3.11 reading a member of an Enum costs as much as a call.
 OPEN, LOST, RUNNING = JobState.OPEN, JobState.LOST, CallState.RUNNING
 _ACTIVE = RUNNING, CallState.COMMITTING
 
@@ -190,7 +190,7 @@ class Revoke(NamedTuple):
     """Tells the runner to let go of a partition that is idle, overdue or already gone."""
 
     partition: PartitionId
-    #: The monotonic time at which the partition moves even if the hook still runs. None: it has moved.
+    #: The monotonic time at which the partition moves even if the hook still runs, or None if it has moved.
     until: float | None
 
 

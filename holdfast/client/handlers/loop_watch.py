@@ -73,7 +73,7 @@ class LoopWatch:
                 except RuntimeError:
                     return  # The loop is closed.
             else:
-                # Add the pause instead of reading a clock, so that a frozen process blames no handler.
+                # Count pauses instead of clock time, so that no handler is blamed if the process was frozen.
                 self.blocked_seconds += pause
                 if self.blocked_seconds >= self._limit() and not self._blamed:
                     self._blame()

@@ -26,7 +26,7 @@ class PartitionOwnership:
         self._keeps = keeps
         #: The fence of each partition in the broker's latest assignment.
         self._fences: Mapping[PartitionId, int] = {}
-        #: The fences of the partitions that were passed to ``on_assigned``, and of those given up since.
+        #: The fences of the partitions passed to ``on_assigned``, and of the partitions given up since.
         self._owned: dict[PartitionId, int] = {}
         self._let_go: dict[PartitionId, int] = {}
         #: The deadline of each revoked partition. A partition is given up earlier once no call uses it.

@@ -123,5 +123,5 @@ class Pruning:
             text = "%s: prune failed, and is called again in %g s"
             logger.warning(text, self._name, self._every, exc_info=error)
         finally:
-            work.given_up = True  # A thread may still be running.
+            work.given_up = True  # Tell a `prune` that still runs in its thread that the call was given up.
         self._timer = self._timers.call_later(self._every, self._due)

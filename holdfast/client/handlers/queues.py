@@ -122,7 +122,8 @@ class JobQueues:
             if queue[0].handler is job.handler and queue[0].most == job.most:
                 batch.append(queue.popleft())
             elif queue[0].handler is not job.handler and not self.by_partition:
-                passed.append(queue.popleft())  # Ready jobs belong to different queues, so they may pass.
+                # Skip another handler's job. Ready jobs are in different queues, so any order is valid.
+                passed.append(queue.popleft())
             else:
                 break
         queue.extendleft(reversed(passed))
@@ -156,7 +157,7 @@ class JobQueues:
             elif self.by_partition:
                 self._ready.append(behind.popleft())
             else:
-                # Keep the order of arrival, because brokers blame an overlong lease on the oldest records.
+                # Keep the order of arrival: if a lease lasts too long, brokers blame the oldest records.
                 insort(self._ready, behind.popleft(), key=_NUMBER)
 
     def trim(self, keep: int, longest_run: int) -> list[Job]:

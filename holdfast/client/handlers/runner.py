@@ -68,7 +68,8 @@ logger = logging.getLogger(__name__)
 SWEEP = 0.1
 #: A worker task yields to the event loop after this many seconds, so that heartbeats are sent.
 _TURN = 0.01
-#: A replay's task yields sooner, because a live record needs several turns of the loop to reach its handler.
+#: A replay's task yields after this shorter time, because a live record needs several turns of the event loop
+#: to reach its handler.
 _REPLAY_TURN = 0.0002
 #: The ``ack_timeout`` that applies if a group's definition has none.
 _ACK_TIMEOUT = 30.0
@@ -374,7 +375,7 @@ class Runner:
                 self._deliver(records)
         except UnknownReplayError as error:
             self._failure = self._failure or error
-            self.stop(LEAVE_GRACE)  # Cancelling a replay must not interrupt a handler's effects.
+            self.stop(LEAVE_GRACE)  # The replay was cancelled, but its running calls are allowed to finish.
             return
         except HoldfastError as error:
             self._fail(error)
@@ -452,7 +453,8 @@ class Runner:
 
     def _begin(self, call: Call) -> None:
         if not (call.handler or self.handler).signature.is_async:
-            for each in call.batch:  # The handler may settle its record itself, from its thread.
+            # Wrap each record, because the handler may settle the record from its own thread.
+            for each in call.batch:
                 each.record = settled_through(each.record, self._from_threads)
             self._threads.submit(partial(self._context.copy().run, self._call_in_thread, call))
             return
@@ -517,7 +519,8 @@ class Runner:
                 return
         except HoldfastError as error:
             self._fail(error)
-        self.stop()  # ``_read`` does not notice a closed connection while the queues are full.
+        # Stop here, because ``_read`` does not notice a closed connection while the queues are full.
+        self.stop()
 
     def _call_in_thread(self, call: Call) -> None:
         error: BaseException | None = None

@@ -118,7 +118,7 @@ def _shared_options(team: Sequence[AnyHandler]) -> Options:
         topics=tuple(dict.fromkeys(topic for each in options for topic in each.topics)),
         exclude=tuple(name for name in excluded if not any(each.reads(name) for each in options)),
         create_dead_letter=all(each.create_dead_letter for each in options),
-        # The lowest limit applies, because a handler may rely on its own limit.
+        # The lowest concurrency applies, because a handler may rely on its limit.
         concurrency=min(each.concurrency for each in options),
         is_serial=any(each.is_serial for each in options),
         prefetch=max(each.capacity for each in options) if _values(team, "prefetch") else None,

@@ -42,7 +42,7 @@ _TEXT = {
 _LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
 #: The class is matched by name, so that a handler without transactions need not import it.
 _TRANSACTION_CLASS = ("holdfast.client.publishing.transaction", "Transaction")
-#: The clients are known by name, because they import this module.
+#: The client classes are matched by name, because importing them here would be circular.
 _CLIENT_MODULES = {"Client": "holdfast.client.client", "SyncClient": "holdfast.client.blocking.client"}
 _TAKES = (
     "the payload, or the record, or both",
@@ -167,7 +167,7 @@ def _client_kind(hint: Any, may_be_payload: bool) -> str | None:
     for name, module in _CLIENT_MODULES.items():
         if (getattr(hint, "__module__", ""), getattr(hint, "__qualname__", "")) == (module, name):
             return name
-        # The bare name may also be an application's own payload type that is called Client.
+        # A bare "Client" counts only where no payload fits, because a payload type may have that name too.
         if hint == f"holdfast.{name}" or (hint == name and not may_be_payload):
             return name
     return None
@@ -249,8 +249,8 @@ def _parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
 def _annotations(function: Callable[..., Any]) -> dict[str, Any]:
     """Return a function's annotations; those with names that are not defined are returned as text."""
     if sys.version_info >= (3, 14):
-        # Python 3.14 evaluates annotations on first use. Only those that fail are read as text, because the
-        # others may name local classes.
+        # Python 3.14 evaluates annotations on first use. Only annotations with undefined names are read as
+        # text, because the text of the others may name local classes that cannot be looked up later.
         found = annotationlib.get_annotations(function, format=annotationlib.Format.FORWARDREF)
         if undefined := [name for name, hint in found.items() if _is_undefined(hint)]:
             written = annotationlib.get_annotations(function, format=annotationlib.Format.STRING)

@@ -23,9 +23,9 @@ from holdfast.errors import HoldfastError
 
 logger = logging.getLogger(__name__)
 
-#: The seconds for which a suspect waits for the leader's answer, and at first for running calls to end.
+#: A suspect waits this many seconds for the leader's answer. Its first wait for running calls is as long.
 PATIENCE = 10.0
-#: A handler whose calls end within this many seconds keeps working while a suspect waits for slower ones.
+#: While a suspect waits for slow calls to end, a handler whose calls end within this many seconds resumes.
 _QUICK = 1.0
 
 

@@ -21,7 +21,8 @@ _NOTHING: AbstractContextManager[None] = nullcontext()
 #: Calls without a trace context start at most this many traces in a tenth of a second. Starting a trace costs
 #: as much as a short handler, even if the trace is not sampled.
 _ROOTS = 25
-#: After ``_FLOOD`` calls without a context in a tenth of a second, the lower limit applies, to save CPU.
+#: After more than ``_FLOOD`` such calls in a tenth of a second, ``_ROOTS_IN_FLOOD`` replaces ``_ROOTS``, to
+#: save processor time.
 _FLOOD, _ROOTS_IN_FLOOD = 200, 5
 _TENTH = 0.1
 #: A ``traceparent`` whose flags say that the trace is not sampled.
@@ -50,7 +51,7 @@ class Spans:
         self._roots = _ROOTS
         self._calls = 0
         self._refill_at = 0.0
-        #: The last unsampled span with its two headers. They form one tuple, so that threads can share it.
+        #: The last unsampled span with its two headers. One tuple holds them, so a thread sets all at once.
         self._last: tuple[bytes | None, bytes | None, trace.Span] = None, None, trace.INVALID_SPAN
 
     def around(self, call: Call) -> AbstractContextManager[None]:
@@ -103,7 +104,7 @@ class Spans:
         record = call.record
         published = [context for each in call.batch if (context := each.record.trace_context()) is not None]
         parent = published[0] if published and len(call.batch) == 1 and not self._links else None
-        # The span links to whichever is not its parent: the current span, or the publishes.
+        # If the publish is the parent, link to the current span. Otherwise link to the publishes.
         linked = [get_current_span(each) for each in published] if parent is None else [get_current_span()]
         contexts = [span.get_span_context() for span in linked]
         attributes: dict[str, str | int] = {

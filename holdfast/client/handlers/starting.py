@@ -50,7 +50,8 @@ logger = logging.getLogger(__name__)
 
 #: A dead letter holds its record and the errors, so its topic must accept this many more bytes.
 _DEAD_LETTER_ROOM = 16 << 10
-#: A new group's backlog counts only above this size or age, as publishers often start before workers.
+#: A new group's backlog is worth a warning only from this size or age on, because publishers often start
+#: shortly before workers.
 _BACKLOG_RECORDS = 100
 _BACKLOG_SECONDS = 600.0
 
@@ -215,7 +216,7 @@ class Starter:
 
     async def _warn_of_routes(self, has: bus_pb2.GroupDefinition, event_log: EventLog) -> None:
         definition = from_definition(has)
-        # The member reports a lost connection itself, and the next welcome repeats this check.
+        # Errors are ignored: the member reports a lost connection, and the next welcome repeats this check.
         with suppress(HoldfastError):
             for route in await routes_around(definition, self.routes):
                 if warning := definition.both_ends_in_words(route):
@@ -245,8 +246,8 @@ class Starter:
         try:
             await self.topic(name)
         except (PermissionDeniedError, UnauthenticatedError):
-            # A member of a defined group needs no grant on the topic. If this worker has to define the
-            # group, the join is refused and names the grant.
+            # Go on, because joining an existing group needs no grant on its dead-letter topic. If the group
+            # does not exist, the join is refused with an error that names the missing grant.
             return
         except UnknownTopicError:
             source = await self._source(options.topics)

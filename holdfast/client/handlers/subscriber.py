@@ -280,7 +280,7 @@ class Handler(Generic[P, R]):
         self.takes_none = options.decode is None and allows_none(self.payload_type)
         self.name = f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', function)}"
         if options.semantics == "exactly_once":
-            # A transaction belongs to the event loop, so a thread could not commit it.
+            # A transaction belongs to the event loop, so a handler that runs in a thread could not commit it.
             _require(self.signature.is_async, "handler", "of an exactly_once group must be async")
         elif self.signature.takes(signature.TRANSACTION):
             text = 'takes a transaction: give semantics="exactly_once", or open one with bus.transaction()'
@@ -349,7 +349,7 @@ class Handler(Generic[P, R]):
 
 AnyHandler: TypeAlias = Handler[Any, Any]
 
-#: Maps a module's name to its code, and to the handlers without a client that its latest import created.
+#: Maps a module's name to its code, and to the handlers that its latest import created without a client.
 MADE_AT_IMPORT: dict[str, tuple[CodeType, list[AnyHandler]]] = {}
 
 

@@ -59,4 +59,4 @@ class Threads:
             call()
             self.unfinished.discard(call)
             self._idle.release()
-            del call  # The call's objects are freed while the thread waits.
+            del call  # Drop the reference, or the call's objects would stay alive while the thread waits.

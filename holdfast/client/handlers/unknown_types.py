@@ -50,7 +50,8 @@ class UnknownTypes:
         if not all(foreign):
             return ""
         for handler in handlers:
-            with suppress(PayloadError):  # A decoder may translate an old tag.
+            # Try each decoder too, because it may translate an old tag into a known type.
+            with suppress(PayloadError):
                 if type(guarded(handler.decode)(record.value)) in [shape.kind for shape in handler.shapes]:
                     return ""
         return ", ".join(f"{name}={found[name]!r:.40}" for name in sorted(set().union(*foreign)))

@@ -76,11 +76,12 @@ class Verdicts:
         if isinstance(error, asyncio.CancelledError) and (call.lost or stopping):
             return RELEASE
         options = call.options(self._options)
-        # Skip the user's rule if the commit of its own ACK has failed, or the two could loop forever.
+        # If the user's rule has already chosen ACK and that commit failed, skip the rule to avoid a loop.
         is_second = any(job.verdict is ACK for job in call.batch)
         verdict = classify(error, options.fatal, None if is_second else options.classify)
         if call.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
-            # The prefix keeps the broker from skipping this deletion, which the handler does accept.
+            # Brokers skip a deletion whose error text begins like a parser's error. This handler accepts
+            # deletions, so the prefix makes its failure count.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
         return verdict
 

@@ -66,7 +66,7 @@ def to_action(action: str) -> access_pb2.Action:
 
 def to_grant(grant: access_pb2.Grant) -> Grant:
     """Convert a broker's message to a grant."""
-    # A newer broker may know more actions.
+    # A newer broker may send an action that this client does not know, which is then shown as a number.
     return Grant(grant.identity, _NAMES.get(grant.action, str(grant.action)), grant.pattern)
 
 

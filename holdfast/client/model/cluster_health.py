@@ -163,7 +163,7 @@ def view_of(nodes: Mapping[str, Node]) -> StatusView:
     view = StatusView([nodes[node_id] for node_id in sorted(nodes)])
     leader = nodes.get(view.leader_id or "")
     if leader is not None and leader.status is not None:
-        # Brokers that were removed, or that wait to be added, also answer. They are not members.
+        # Brokers that were removed or wait to be added also answer, but the view lists only members.
         present = {member.node_id for member in leader.status.members}
         for node in view.nodes:
             node.foreign = _has_another_history(node, leader.status)
@@ -182,7 +182,8 @@ def view_of(nodes: Mapping[str, Node]) -> StatusView:
 def _has_another_history(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
     status = node.status
     if status is not None and status.history and leader.history:
-        # After a start from old snapshots, two different logs can have the same history id.
+        # Equal history ids are no proof, because brokers that start from old snapshots keep the id but write
+        # another log. So a broker that refuses the leader's history counts too.
         is_refused = not status.leader_id and leader.node_id in status.other_histories
         return status.history != leader.history or is_refused
     if status is not None and status.joining:
@@ -239,7 +240,7 @@ def _why_no_leader(view: StatusView) -> str:
         newest = max(with_data, key=lambda status: status.configuration_index)
         voters = {member.node_id for member in newest.members if not member.learner}
         emptied = voters & {status.node_id for status in answers if status.joining and not status.history}
-        # While a cluster is founded, empty voters are normal, because nothing has been committed yet.
+        # Require a committed entry, because empty voters are normal while a cluster is being founded.
         if emptied and len(emptied) * 2 >= len(voters) and any(it.commit_index > 1 for it in with_data):
             return lost_majority_advice(emptied, voters)
     if any(status.waits_for_founding for status in answers):

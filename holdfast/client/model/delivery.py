@@ -32,13 +32,13 @@ class Delivery:
         self.issuer = issuer
         self.number = number
         self.sent_us = sent_us
-        #: The broker holds more records of a key of this delivery. A worker cannot see that by itself.
+        #: Further records of a key wait at the broker for this delivery, so a batch should begin at once.
         self.has_backlog = False
         #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False
         #: Some records of this delivery may have been with a member that died or fell silent.
         self.follows_loss = False
-        #: The first offset of each key that was nacked or lost, by topic, partition and key.
+        #: The offset of each key's first nacked or lost record, by topic, partition and key.
         self.broken_at: dict[tuple[str, int, bytes | None], int] = {}
 
     def __getattr__(self, name: str) -> Any:

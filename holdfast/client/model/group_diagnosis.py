@@ -105,7 +105,7 @@ class GroupDiagnosis:
         if self.failing_share or self.bottleneck == "failing" or has_failed:
             return _failures(self) + suspects
         cause = _cause(self, definition)
-        # Suspects explain more than a rate limit does, which looks used up briefly after each delivery.
+        # Name the suspects even before a rate limit, which briefly looks used up after each delivery.
         if suspects and self.bottleneck in ("none", "record", "delivery", "rate limit"):
             return f"{self.suspects_in_words()}, so fewer records run at once"
         if self.bottleneck in ("none", "no members"):

@@ -137,7 +137,7 @@ class GroupDefinition:
         """Return a warning if the group reads a source and the target of a route; otherwise empty text."""
         if not self.reads(route.to) or ROUTE in str(self.where or ""):
             return ""
-        # Patterns are tested as if they were names, which finds the overlap of two patterns.
+        # Each pattern is also tested as if it were a topic's name, to find patterns that overlap.
         names = (*route.topics, *_names(self.topics), *route.patterns, *_names(self.patterns))
         source = next((name for name in names if route.reads(name) and self.reads(name)), None)
         if source is None:

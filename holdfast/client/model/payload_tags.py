@@ -73,5 +73,5 @@ def _fields(kind: Any) -> dict[str, Any]:
             return {field.encode_name: field.type for field in msgspec.structs.fields(kind)}
         return get_type_hints(kind) if is_dataclass(kind) or issubclass(kind, dict) else {}
     except (NameError, TypeError):
-        # If ``decode=`` builds the type, its annotations need not be resolvable.
+        # A type whose annotations cannot be resolved has no tags. ``decode=`` can still build it.
         return {}

@@ -116,7 +116,7 @@ def _decoder_by_tag(kind: Any) -> Decoder:
                 metadata={"field": "payload"},
             )
         names |= one.differences(other)
-    # The tags are kept in tuples, because looking up a list or an object in a set raises an error.
+    # The values are tuples and not sets, because a record's field may be a list or dict, which is unhashable.
     members = [
         ({name: tuple(each.tags[name]) for name in names & each.tags.keys()}, _json_decoder(each.kind))
         for each in shapes
@@ -195,7 +195,7 @@ def _pydantic_decoder(kind: Any) -> Decoder:
         try:
             return validate(value)
         except ValidationError as error:
-            # Pydantic's own message quotes the value, which may be confidential.
+            # Build a new message, because pydantic's message quotes the value, which may be confidential.
             errors = [
                 f"{'.'.join(map(str, each['loc'])) or 'value'}: {each['msg']}"
                 for each in error.errors(include_url=False, include_context=False, include_input=False)

@@ -31,7 +31,7 @@ def describe_loss(value: Any, encoded: bytes) -> str:
 
 def _unread_aliases(kind: Any) -> Iterator[str]:
     """Describe each field of a pydantic type that is written under a name that the type does not read."""
-    from pydantic import TypeAdapter  # noqa: PLC0415  (The user's type has brought it.)
+    from pydantic import TypeAdapter  # noqa: PLC0415  (pydantic is optional)
 
     for owner, name, field in core_fields(TypeAdapter(kind).core_schema):
         config, read = owner.get("config", {}), field.get("validation_alias", name)
@@ -77,7 +77,7 @@ class IgnoredFields:
                 if (key := (type(decoded), path)) not in self._known:
                     if len(self._known) >= _MAX_PATHS:
                         self._known.clear()
-                    # Change the field to see if it is read anyway, by an alias, a validator or an upgrade.
+                    # Change the field and decode again: an alias, a validator or an upgrade may read it.
                     kept, holder[name] = holder[name], [] if holder[name] is True else [[name]]
                     self._known[key] = self._reads_alike(msgspec.json.encode(stored), value, decoded)
                     holder[name] = kept
@@ -89,7 +89,7 @@ class IgnoredFields:
 
     def _reads_alike(self, altered: bytes, value: bytes, decoded: Any) -> bool:
         try:
-            # Fields whose default varies, such as the present time, differ between any two reads.
+            # Ignore the fields that differ between any two reads, such as a default of the present time.
             varying = {*changed_fields(decoded, self._decode(value), "")}
             return varying.issuperset(changed_fields(decoded, self._decode(altered), ""))
         except PayloadError:

@@ -257,7 +257,7 @@ class Record(NamedTuple, Generic[Payload_co]):
         )
 
 
-# The body of a NamedTuple cannot define both a field and a property of one name.
+# The property is added here, because a NamedTuple's body cannot give a field and a property the same name.
 Record.subscription = property(subscription_of)  # type: ignore[assignment]
 
 #: Builds a Record from a tuple of its fields without entering Python code.
@@ -528,7 +528,7 @@ class ClusterInfo:
     #: The cluster's feature level, and the highest level that this broker supports.
     level: int = 1
     highest_level: int = 1
-    #: Maps each broker that keeps the feature level from rising to the reason.
+    #: Maps the id of each broker that keeps the feature level from rising to the reason why it does.
     level_blockers: Mapping[str, str] = field(default_factory=dict)
     #: The time at which the level rises. Until then, all brokers can go back to the previous release.
     level_rises_at: datetime | None = None
@@ -550,7 +550,7 @@ class ClusterInfo:
     configuration_index: int = 0
     #: The median duration of the broker's latest flushes to its disk, or 0 if it is not known.
     flush_seconds: float = 0.0
-    #: The id and peer address of each duplicate of a broker that this broker has refused in the last 15 s.
+    #: The id and peer address of each copy of a broker that this broker has refused in the last 15 s.
     refused_copies: tuple[tuple[str, str], ...] = ()
 
 

@@ -35,9 +35,10 @@ _STOP_SECONDS = 30.0
 _RETRY_SECONDS = 1.0
 #: The fork and the calls that wait for it check their conditions at this interval.
 _POLL_SECONDS = 0.002
-#: gRPC usually stops within this time. Only then does a forking worker search its heap for gRPC's users.
+#: gRPC usually stops within this time. A forking worker searches its heap for gRPC's users only afterwards.
 _USUAL_SECONDS = 0.1
-#: A fork waits this long for a member to rejoin: first if the fork disconnected it, then if it was away.
+#: A fork waits for a member to rejoin for ``_REJOIN_SECONDS`` if the fork disconnected the member, and for
+#: ``_JOIN_SECONDS`` if the member was already disconnected.
 _REJOIN_SECONDS, _JOIN_SECONDS = 5.0, 0.25
 #: Between two forks, clients stay connected for as long as their members took to rejoin, up to this limit.
 _LONGEST_PAUSE = 1.0
@@ -152,7 +153,7 @@ class Forks:
                 with CollectorPause():
                     self._stop_grpc()
                 poller.warn_if_ordinary()
-        finally:  # Python forks even if a signal's handler interrupts the wait.
+        finally:  # Python forks even if a signal handler interrupts the wait, so this must always run.
             self._left = self._inherited.at_fork()
             CHILD_SIGNALS.before()
 

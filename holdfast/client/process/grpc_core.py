@@ -24,12 +24,13 @@ _SYNC_USERS = {_CYGRPC.Channel, _CYGRPC.Server}
 #: The names of gRPC's own threads. In a child, gRPC's fork handlers restart the timer thread.
 _TIMER = "grpc_global_tim"
 _THREADS = frozenset(("event_engine", "lifeguard", _TIMER, "grpc_shutdown"))
-#: gRPC skips some fork handlers during a call. Before 1.80, a child then shares its parent's epoll set.
+#: A fork during a gRPC call skips some of gRPC's fork handlers. Before grpcio 1.80, the child then shares its
+#: parent's epoll set.
 _NEEDS_ALL_HANDLERS = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80)
-#: A child waits this long for the timer thread's name to appear, because a thread names itself.
+#: A child waits this long for the timer thread to appear, because a thread gets its name only once it runs.
 _NAMING_SECONDS = 5.0
-#: If gRPC runs this long without a visible channel, a hidden object uses it, such as a channel that
-#: ``gc.freeze`` has removed from the garbage collector's lists.
+#: If gRPC keeps running this long although no channel can be found, a hidden object must be using gRPC, such
+#: as a channel that ``gc.freeze`` has removed from the garbage collector's lists.
 _HIDDEN_USER_SECONDS = 1.0
 
 
@@ -82,7 +83,7 @@ def is_stopping(loops: Sequence[object], waited: float, search_after: float) -> 
             return False
         kinds = _SYNC_USERS
     if not (users := _find(kinds)):
-        # A stopped timer thread means that gRPC's shutdown has begun, and a shutdown always ends.
+        # Keep waiting if the timer thread has stopped: gRPC's shutdown has then begun, and will end.
         return waited < _HIDDEN_USER_SECONDS or not (poller.is_running() or _TIMER in _threads())
     return all(_is_channel_of(loops, each) and each.closed() for each in users)
 

@@ -42,10 +42,10 @@ _MAX_REQUEST_BATCHES = 256
 #: A larger record does not fit into a gRPC message, whatever the brokers' limits are.
 MAX_RECORD_BYTES = 60 << 20
 
-#: Batches are bounded, because brokers resend a whole batch for each part that a consumer takes.
+#: The maximum number of records in a batch. Brokers resend a whole batch for each part that a consumer takes.
 MAX_RECORDS = 4096
 
-#: ``publish_many`` closes a batch at this size, at which the fixed costs of a batch hardly matter.
+#: ``publish_many`` closes a batch at this size, because a larger batch would hardly be more efficient.
 _WELL_FILLED = 64 << 10
 
 #: The client refuses a record as too large only if it has looked up the topic's limit within this time.
@@ -335,7 +335,7 @@ class Batcher(Settlement):
     def _reroute(self, topic: TopicQueue, batch: PublishBatch) -> None:
         futures = batch.futures or repeat(None)
         rows = zip(batch.values, batch.keys, batch.times, futures, strict=False)
-        # The records were admitted before, so the buffer's limit is lifted.
+        # Lift the buffer's limit meanwhile, because the buffer has already admitted these records.
         bound, self.buffer.capacity = self.buffer.capacity, 1 << 62
         for index, (value, key, time_us, future) in enumerate(rows):
             try:

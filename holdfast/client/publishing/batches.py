@@ -20,7 +20,7 @@ from holdfast.v1 import bus_pb2
 
 #: The approximate bytes that a buffered record needs in addition to its key and value.
 RECORD_OVERHEAD = 64
-#: Records without a key change partition about this many times over the number of recent such records.
+#: Records without a key stay with one partition for about 1/``TURNS`` of the recent number of such records.
 TURNS = 16
 
 _make_ack = partial(tuple.__new__, Ack)

@@ -62,7 +62,8 @@ class Buffer:
 
     def _lacks(self, size: int, topic: str | None) -> bool:
         used = self.used_for(topic)
-        # Throttled topics' records will not leave soon, so a large record does not wait for them.
+        # A record that does not fit waits only if other bytes will leave soon, or if the buffer is full. The
+        # bytes of throttled topics will not leave soon.
         own = self.used - (0 if topic is None else self.throttled_bytes(topic))
         return used + size > self.capacity and (own > 0 or used >= self.capacity)
 

@@ -49,7 +49,8 @@ from holdfast.v1.methods import EventBus
 
 #: Brokers accept at most this many records with idempotency keys in one call.
 MAX_RECORDS = 1000
-#: A publish times out this many seconds after its call, so that it can report the call's more exact error.
+#: A publish's timeout ends this many seconds after the deadline of its request, so that the caller gets the
+#: request's more exact error.
 _LAST_WORD = 0.5
 #: The shortest sleep in seconds, so that a timer that fires just before a deadline causes no busy loop.
 _SHORTEST_SLEEP = 0.001
@@ -245,7 +246,7 @@ class KeyedProducer:
             self._fail(queue, [*queue.under_way, *queue.waiting], error)
             queue.waiting.clear()
         finally:
-            # This also runs on cancellation at a program's end, because flush() waits for the sender.
+            # Clear the sender even if the program's end cancels it, or flush() would wait forever.
             queue.sender = None
         del self._queues[queue.topic, queue.lane]
         if not self._queues:
@@ -254,13 +255,13 @@ class KeyedProducer:
     async def _window(self, queue: _Queue) -> float:
         """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""
         topic, found = queue.topic, self._lanes.topics.get(queue.topic)
-        # Records that arrive during the lookup have later deadlines, and get their own lookup.
+        # A failed lookup fails only these records. Later arrivals have later deadlines and get a new lookup.
         asking = len(queue.waiting)
         try:
             if found is None or not found.limits.idempotency_ttl_ms:
                 left = max(item.deadline for item in queue.waiting) - self._loop.time()
                 found = await self._lanes.look_up(topic, max(left, 0.001))
-            # Old brokers silently ignore idempotency keys. Their topics are recognised by having no key TTL.
+            # Old brokers would silently ignore the idempotency keys. Only such brokers report no key TTL.
             if not found.limits.idempotency_ttl_ms:
                 raise FailedPreconditionError(
                     idempotency_ttl_advice(topic), metadata={"field": "idempotency_key", "topic": topic}
@@ -406,7 +407,7 @@ class KeyedProducer:
             if no_room and self._fails_at_once and not tries.uncertain:
                 raise error
             if tries.uncertain:
-                # Brokers recognise a duplicate only within the key TTL after the first uncertain attempt.
+                # Stop retrying one key TTL after the first uncertain attempt, or a duplicate could be stored.
                 until = min(until, began + window)
             delay = backoff.delay(error)
             if self._loop.time() + delay < until:

@@ -17,15 +17,17 @@ from holdfast.client.publishing.transaction import PartWithdrawnError, Transacti
 from holdfast.client.transport.connection import Tries
 from holdfast.errors import ClosedError, HoldfastError, OutcomeUnknownError
 
-#: A larger transaction is committed by itself, so that it delays no small one.
+#: A transaction larger than this is committed by itself, so that it does not delay small transactions.
 _MAX_PART_BYTES = 16 << 10
 #: The limits of one merge. Brokers accept 1,024 batches in a transaction, and make spans for 64 records.
 _MAX_BYTES, _MAX_RECORDS, _MAX_SAMPLED = 1 << 20, 1_024, 64
-#: The record limit of a merge that consumes nothing. It is lower, because no prefetch bounds such a burst.
+#: The record limit of a merge that consumes nothing. It is lower than ``_MAX_RECORDS``, because no prefetch
+#: limits how many such transactions arrive at once.
 _MAX_UNCONSUMED = 256
-#: If brokers refuse such a merge, it is tried in merges of this many parts, so that few parts go alone.
+#: If brokers refuse a merge that consumes nothing, it is retried in merges of this many parts, so that only
+#: the parts near the faulty one have to be sent alone.
 _RETRY_PARTS = 16
-#: This many merges are in flight at once. The rest of a burst waits for them, at most this many seconds.
+#: At most ``_AT_ONCE`` merges are in flight. Further merges wait for them, for at most ``_BURST_SECONDS``.
 _AT_ONCE, _BURST_SECONDS = 4, 5.0
 #: New parts wait at most this many seconds for commits in flight, so that a stuck commit blocks no other.
 _LINGER_SECONDS = 0.05
@@ -38,12 +40,12 @@ class _Kind(NamedTuple):
 
     topics: frozenset[str]
     delay_topics: frozenset[str]
-    #: Parts with and without records stay apart: a full disk refuses records, but not cancellations.
+    #: Parts with and without records are not merged: a full disk refuses records but accepts cancellations.
     has_records: bool
     #: Parts with and without idempotency keys stay apart, because brokers have a limit for such keys.
     has_keys: bool
-    #: Brokers apply ``refuse_partial_repeat`` to a whole transaction, and store its audit records one after
-    #: another before they answer. So parts with either are not merged.
+    #: The part has ``refuse_partial_repeat`` or audit records, and is not merged. Brokers apply that option
+    #: to a whole transaction, and store audit records one after another before they answer.
     is_separate: bool
 
     @classmethod
@@ -95,7 +97,7 @@ class MergedCommits:
         self._begin = begin
         self._unsent: dict[_Kind, list[Merge]] = {}
         self._senders: set[asyncio.Task[None]] = set()
-        #: A merged call must not belong to the trace of the record that happened to come first.
+        #: Merges are sent in this context, so that they do not join the trace of whichever record came first.
         self._context = copy_context()
 
     async def commit(self, part: Transaction) -> TransactionResult:
@@ -152,10 +154,12 @@ class MergedCommits:
         names = [(each.topic, each.name) for part in parts for each in part._request.delays if each.name]
         try:
             if len(set(places)) < len(places):
-                return  # Two parts consume one record. Brokers can refuse the second only if it goes alone.
+                # Two parts consume one record. Send all parts alone, so that brokers refuse the second.
+                return
             await self._answer(merge, parts)
             parts = [part for part, answer in merge.parts.items() if not answer.done()]
-            # Smaller merges would overtake each other, so parts that share a name go alone in their order.
+            # Retry in smaller merges, unless two parts name the same delayed record. Such parts must keep
+            # their order, and concurrent merges could overtake each other.
             if not places and len(parts) > _RETRY_PARTS and len(set(names)) == len(names):
                 starts = range(0, len(parts), _RETRY_PARTS)
                 await asyncio.gather(*[self._answer(merge, parts[at : at + _RETRY_PARTS]) for at in starts])
@@ -186,7 +190,8 @@ async def _send_merged(whole: Transaction, parts: list[Transaction]) -> list[Tra
         return await whole._send_merged(parts, tries)
     except HoldfastError as error:
         if whole._consumed:
-            # The merge may have been stored, so a part that was now sent alone could be refused wrongly.
+            # Fail all parts, because the merge may be stored. A part that was then sent alone would be
+            # refused, although it has committed.
             if error.retriable and tries.uncertain:
                 raise
         elif error.retriable or isinstance(error, ClosedError):

@@ -12,7 +12,8 @@ from holdfast.errors import OverloadedError
 #: broker asks for less. Each refusal is costly, because it also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
-#: A longer pause means an exceeded quota, so it counts as a refusal with ``when_refused="fail"``.
+#: A longer requested pause than this means an exceeded quota. With ``when_refused="fail"``, the client treats
+#: such a pause as a refusal.
 _LONG_HINT_MS = 1_000
 #: An event loop's timer may fire this many seconds early.
 _EARLY = 0.002

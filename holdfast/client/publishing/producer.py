@@ -276,7 +276,7 @@ class Producer:
             return self._batcher.whole_batches(values, room)
         count = len(values)
         size = sum(map(len, values)) + RECORD_OVERHEAD * count
-        # The pieces are equal in size, because a small last piece would make small batches that linger.
+        # Make the pieces equal in size, because a small last piece would make small batches that linger.
         return -(-count // -(-size // room))
 
     async def flush(self) -> None:
@@ -295,7 +295,8 @@ class Producer:
 
     def hand_over(self, topic: str, other: Producer) -> None:
         """Give a topic's unsent records to the producer of its lane, which sends them without a priority."""
-        other._batcher.go_by_topic.add(topic)  # The topic's priority may change while the client runs.
+        # Send no priority, so that brokers apply the topic's priority even if it changes later.
+        other._batcher.go_by_topic.add(topic)
         if topic in self._batcher.topics:
             self._batcher.hand_over(self._batcher.topics[topic], other._batcher)
 
@@ -513,7 +514,7 @@ class Producer:
                 self._buffer.last_failure = error.message
                 if endpoint is not None:
                     self._connection.failed(endpoint, error)
-                # An error that refuses one request must not fail the other requests.
+                # An error fails all requests only if it concerns the stream, and not one refused request.
                 is_of_stream = not self._batcher.refused
                 self._batcher.on_break()
                 if is_of_stream and isinstance(error, UnauthenticatedError | PermissionDeniedError):
@@ -527,7 +528,8 @@ class Producer:
                 if isinstance(error, OverloadedError):
                     # An overloaded broker is still the leader, so no search is needed.
                     await asyncio.sleep(max(_AGAIN_SECONDS, self._note_refusal(error.copy(), backoff)))
-                elif not isinstance(error, SchemaError):  # The valid records need not wait.
+                elif not isinstance(error, SchemaError):
+                    # After a schema error, the valid records are sent again at once.
                     endpoint = None
                     await asyncio.sleep(backoff.after(error))
 

@@ -50,8 +50,8 @@ from holdfast.v1 import bus_pb2
 #: A batch whose sequence number the broker refuses gets a new epoch at most this many times.
 _MAX_RESTARTS = 3
 
-#: A batch may stay open this long for each busy partition of its topic, but at most for this share of its
-#: timeout, because a record that joins a batch late gets the batch's earlier deadline.
+#: A batch stays open for the first time multiplied by its topic's number of busy partitions, but at most for
+#: the given share of its timeout. A record that joins a batch late gets the batch's earlier deadline.
 _OPEN_SECONDS_PER_PARTITION = 0.001
 _OPEN_SHARE_OF_TIMEOUT = 0.05
 
@@ -159,7 +159,7 @@ class Settlement:
             self._deny(request.topic, error)
             return
         if isinstance(error, SequenceGapError) and any(map(_follows, live)):
-            return  # The gap comes from an earlier batch that was refused.
+            return  # An earlier batch was refused, which explains the gap, so a plain retry is enough.
         if request.invalid_records:
             for batch in live:
                 own = (each for each in request.invalid_records if each.partition == batch.queue.number)

@@ -50,10 +50,11 @@ from holdfast.v1 import bus_pb2
 MAX_BYTES = 16 << 20
 #: Retries end after this time, because brokers remember a transaction's result for only a minute.
 _LONGEST_SECONDS = 50.0
-#: Each round of attempts lasts this long, and looks the leases up again, because a new leader changes them.
+#: Each round of attempts lasts this long. Every round reads the leases anew, as a new leader changes them.
 _ROUND_SECONDS = 2.0
 _RECONNECT_SECONDS = 0.05
-#: A leader that does not know the session is probably new. The member gets this long to notice and rejoin.
+#: If the leader does not know the member's session, that leader is probably new. The commit then waits this
+#: long for the member to notice and rejoin.
 _NOTICE_SECONDS = 3.0
 
 #: These errors mean that another member now holds the records, or has settled them.
@@ -411,13 +412,15 @@ class Transaction:
             response = await self._connection.call(method_for(blank), blank, left)
         except HoldfastError as error:
             raise OutcomeUnknownError(f"a try got no answer, and the retry failed: {error}") from error
-        # Brokers answer with the first result for this id. Only the blank request has exactly one delay.
+        # Brokers answer with the result of the first transaction that had this id. The original has no delay
+        # or several delays, so exactly one delay shows that the blank request came first.
         return len(response.delays) == 1
 
     def _conclude(self, response: bus_pb2.TransactResponse, leases: list[_Lease]) -> TransactionResult:
         """Tell the members that their records are settled, and return the result."""
         if response.repeated_call:
-            # A lease that was renewed after the commit means a seek. Brokers before 0.6 do not announce it.
+            # If a record has a new lease since the commit, a seek has delivered it again, so release it.
+            # Brokers before 0.6 give no other sign of a seek.
             for before, (source, record, lease) in zip(leases, self._leases(), strict=True):
                 if lease[1] is not None and lease != before[2]:
                     source.release(record)
@@ -455,14 +458,14 @@ class Transaction:
                     patient = now < unknown_since + _NOTICE_SECONDS
                 else:
                     patient = False
-                # The refusal is final only if no member was reconnecting, which changes its leases.
+                # The refusal is final only if no member was reconnecting, as that changes the leases.
                 if not patient and sessions == self._sessions() and all(sessions):
                     raise _refused(error) from error
                 failed: HoldfastError = error
             except HistoryChangedError as error:
                 failed = error  # The next round checks whether the request names offsets of the old history.
             except HoldfastError as error:
-                # One part's consumed record may be the cause, so the parts of a merge retry separately.
+                # A merge that consumes records is not retried as a whole, because one part may be the cause.
                 if not error.retriable or (self._parts and self._consumed and not tries.uncertain):
                     raise
                 failed = error
@@ -472,7 +475,7 @@ class Transaction:
                     raise _refused(failed) from failed
                 raise _late(failed, self._timeout) if tries.uncertain else failed
             await asyncio.sleep(delay)
-            # Otherwise, a part could take effect long after its timeout or cancellation.
+            # Withdraw a part that has timed out or was cancelled, or a retry could commit it much later.
             has_failed_part = not self._consumed and any(part._has_failed for part in self._parts)
             if has_failed_part and (not tries.uncertain or await self._revoke()):
                 raise PartWithdrawnError
@@ -578,7 +581,7 @@ def _align_keys(records: bus_pb2.TopicRecords, added: int) -> None:
 
 
 def _has_leases(source: object) -> TypeGuard[Leaseholder]:
-    # `isinstance` with the protocol would check each of its members, which takes a third of a millisecond.
+    # This avoids `isinstance` with the protocol, which checks each member and takes a third of a millisecond.
     return hasattr(source, "lease") and not getattr(source, "by_place", False)
 
 

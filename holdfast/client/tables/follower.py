@@ -22,9 +22,9 @@ from holdfast.errors import HistoryChangedError, HoldfastError, OffsetOutOfRange
 
 logger = logging.getLogger(__name__)
 
-#: An idle broker confirms this often that the table is current, so the client notices a cut-off broker.
+#: An idle broker sends a heartbeat at this interval, so that the client notices if the broker is cut off.
 _HEARTBEAT_MS = 5_000
-#: A longer silence on one connection means that this process was paused, or that the broker is too old.
+#: A longer silence than this means that this process was paused, or that the broker sends no heartbeats.
 _SILENCE_US = 3 * _HEARTBEAT_MS * 1000
 _RELOAD_PAUSE_SECONDS = 0.1
 

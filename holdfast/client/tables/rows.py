@@ -69,7 +69,7 @@ def apply(rows: Rows, batch: Batch) -> None:
     if all(keys) and all(values):
         rows.update(cast("zip[tuple[bytes, bytes]]", zip(keys, values, strict=True)))
         return
-    # Other threads read the rows meanwhile, so a tombstone must never be stored in them.
+    # Remove the tombstones before the update, because other threads read the rows meanwhile.
     latest = cast(Rows, dict(compress(zip(keys, values, strict=True), keys)))
     for key in list(compress(latest, map(not_, latest.values()))):
         del latest[key]

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import Span, Tracer
 
-#: Publishes outside a span start at most this many traces per 0.1 s, because a span costs ten publishes.
+#: Publishes outside a span start at most this many traces per 0.1 s. A span costs as much as ten publishes.
 _ROOTS = 100
-#: After ``_FLOOD`` publishes outside a span in a tenth of a second, the lower limit applies, to save CPU.
+#: After more than ``_FLOOD`` such publishes in 0.1 s, ``_ROOTS_IN_FLOOD`` replaces ``_ROOTS``, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
 
 
@@ -130,7 +130,7 @@ class PublishSpans:
         if future.cancelled():
             _end(span, asyncio.CancelledError())
             return
-        # Calling ``exception()`` would keep asyncio from reporting an error that no task awaits.
+        # Avoid ``exception()``, which would keep asyncio from logging an error that no task awaits.
         error: BaseException | None = getattr(future, "_exception", None)
         if error is None:
             place = _place(future.result())

@@ -57,7 +57,7 @@ class Backoff:
         if isinstance(error, OverloadedError | StorageFullError):
             delay = max(self._next * (0.5 + spread), longest_wait(hint_ms) * (1 + spread))
         else:
-            # The hint of any other error only estimates how long an election takes.
+            # Any other error's hint only estimates the length of an election, so a shorter delay is allowed.
             delay = max(self._next, min(hint_ms / 1000, self._longest)) * (0.5 + spread)
         self._next = doubled(self._next, self._longest)
         return max(delay, self._budget())

@@ -31,10 +31,11 @@ from holdfast.v1.methods import Cluster
 _PATIENCE_SECONDS = (4.0, 16.0)
 #: A status call waits this long for an election. A fallback broker is accepted after the same time.
 _WAIT_SECONDS = 1.0
-#: A fallback broker is accepted sooner if the client cannot connect to a newly elected, and so live, leader.
+#: A fallback broker is accepted after this shorter time if the client cannot connect to a newly elected
+#: leader. That leader is alive, so waiting for another election would not help.
 _UNREACHED_SECONDS = 0.4
-#: A broker that is down or of an earlier release ends a call at once. The client then pauses for a share of
-#: the time that it has searched, within these bounds, so that it notices the end of a short outage quickly.
+#: A broker that is down or of an earlier release ends a status call at once. The client then pauses for a
+#: share of the time searched so far, within these bounds, to notice the end of a short outage quickly.
 _PAUSE_SECONDS = (0.02, 0.25)
 _PAUSE_SHARE = 0.25
 
@@ -123,7 +124,7 @@ class BrokerSearch:
 
     def _at_deadline(self, timeout: float) -> Endpoint | HoldfastError:
         for endpoint, (status, since) in reversed(self._fallbacks.items()):
-            # A broker that has not confirmed its status in time has stopped answering.
+            # A fallback broker that still answered would have been accepted by now, so skip an old entry.
             if self._is_fallback(status) and self._loop.time() - since < 1.5 * _WAIT_SECONDS:
                 return _described(endpoint, status)
         # The error prefers a broker's refusal, which explains more than the silence of the others.
@@ -178,7 +179,7 @@ class BrokerSearch:
     def _wait(self, status: ClusterStatus) -> float:
         """Return how long to look for the leader that a status names, before a follower is accepted."""
         is_new = self._term is not None and status.term > self._term
-        # Test for a connection, not a failure: calls to an outdated address often hang instead.
+        # Test for a missing connection, because a call to an outdated address often hangs without failing.
         is_unreached = any(each.address == status.leader_address and not each.reached for each in self._polls)
         return _UNREACHED_SECONDS if is_new and is_unreached else _WAIT_SECONDS
 
@@ -195,7 +196,7 @@ class BrokerSearch:
             self._end(self._refusals[endpoint])
 
     def _poll_ended(self, poll: asyncio.Task[None]) -> None:
-        # A bug in the client must not look like a cluster without a leader.
+        # Pass the exception on, so that a bug in the client does not look like a cluster without a leader.
         if not poll.cancelled() and (failure := poll.exception()) is not None:
             self._end(failure)
 
@@ -207,7 +208,8 @@ class BrokerSearch:
 def _described(endpoint: Endpoint, status: ClusterStatus) -> Endpoint:
     """Note whether an endpoint leads and which protocol it needs, and return it."""
     leads = endpoint.leads = status.role == ROLE_LEADER
-    # A follower may forward to any broker, so the cluster's level counts. Release 0.1 reports level 0.
+    # A follower forwards to whichever broker leads, so use the cluster's level for it. A leader's own level
+    # is exact, and release 0.1 reports level 0.
     level = status.highest_level if leads else status.level
     endpoint.first_protocol = level <= (0 if leads else 1)
     return endpoint

@@ -68,12 +68,12 @@ _DRAIN_SECONDS = 5.0
 #: At most this many members of a client leave at once. A broker queues the messages of all streams together,
 #: so thousands of Leave messages would delay its status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
-#: Only this many replays of a client wait for their first message. A broker takes in new calls one by one,
-#: so thousands would time out in its queue, and their retries would keep that queue full.
+#: At most this many replays of a client wait for their first message at once. A broker accepts new calls one
+#: by one, so thousands would time out in its queue, and their retries would keep that queue full.
 _OPENING_AT_ONCE = 64
 #: An address that led to another cluster is tried again after this time, in case its broker was replaced.
 _FOREIGN_SECONDS = 30.0
-#: If its broker cannot reach a standby, a new client waits this long to learn if the standby was promoted.
+#: If a broker reports an unreachable standby, a new client waits this long to learn if it was promoted.
 _PROMOTION_SECONDS = 0.5
 #: Only calls with these prefixes are retried after a restore. Other calls may name offsets or remove data.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
@@ -126,7 +126,7 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        #: The latest searches, by the failing leader that they bypass. A search for the leader has None.
+        #: The latest searches, by the failing leader that each bypasses. The key None is the leader search.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         self.near = NearBroker(options.zone, lambda: self.endpoints, self._accept)
@@ -620,7 +620,7 @@ class Connection:
         """
         deadline, changes = _loop_time() + timeout, self.history.changes
         status = await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), timeout)
-        # If the history has changed, the caller must check again whether its request is still valid.
+        # A changed history raises too, so that the caller checks again whether its request is still valid.
         if not self.belongs(endpoint, status) or not endpoint.verified or changes != self.history.changes:
             raise endpoint.foreign()
         return max(deadline - _loop_time(), 0.001)

@@ -40,7 +40,7 @@ async def first_call(
                 if call.done() and not _is_unreachable(call.exception()):
                     endpoint.swap_connection(used)
                     return call.result()
-            # A broker that has accepted a connection is only slow, and must not get more calls.
+            # Open no further connection if a broker has accepted one, because that broker is only slow.
             is_slow = any(used.reached for call, used in calls.items() if not call.done())
             if not is_slow and len(calls) < MAX_CONNECTIONS and (left := deadline - loop.time()) > 0:
                 twin = endpoint.twin()

@@ -72,7 +72,7 @@ class HistoryWatch:
             known = [status for status in current if history.matches(status)]
             new = [status for status in current if status.leader_id and not history.matches(status)]
             stays = not new or any(status.leader_id for status in known)
-            # Only brokers of the known history can elect a leader. An empty broker only waits to be added.
+            # Wait for an election only if a broker has data of the known history. Empty brokers cannot vote.
             may_elect = any(status.history == self._history.id for status in known)
             if not stays and (not may_elect or now() - began >= _ELECTION_SECONDS):
                 await self._move(new[0], statuses)

@@ -8,7 +8,8 @@ from holdfast.v1.cluster_pb2 import ClusterStatus
 
 logger = logging.getLogger(__name__)
 
-#: A deposed leader steps down within an election timeout, so a leader that lasts this many seconds is real.
+#: If a leader of a lower term lasts this many seconds, the client accepts its term. A deposed leader would
+#: have stepped down by then.
 _OUTLIVED_AFTER = 3.0
 
 
@@ -21,7 +22,8 @@ class KnownTerm:
 
     def __init__(self) -> None:
         self.number = 0
-        #: The last term that was given up. A broker that kept its disk still reports it, without a leader.
+        #: The last term that the client gave up for a lower term. A broker that kept its disk still reports
+        #: that higher term, without a leader.
         self._outlived = 0
         self._doubted_since: float | None = None
 

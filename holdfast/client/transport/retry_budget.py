@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-#: A client earns this many tokens per second. By waiting, it can also save up at most this many.
+#: A client earns ``PER_SECOND`` tokens per second, and can save up to ``_SAVED`` tokens in this way.
 PER_SECOND = 10.0
 _SAVED = 100.0
 #: Successful calls earn up to this many tokens, enough to retry all calls in flight after a failover.

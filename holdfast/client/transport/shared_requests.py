@@ -16,7 +16,8 @@ from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import Delays, EventBus, Method
 
-#: These limits keep a request near 1 MiB. A larger transaction is sent singly, so it delays no small one.
+#: These limits keep a request near 1 MiB. A transaction above the size limit is sent singly, so that it does
+#: not delay small transactions.
 _MAX_TRANSACTIONS = 64
 _MAX_TRANSACTION_BYTES = 16 << 10
 #: While this many transactions are in flight, new ones wait for the results, at most for the linger time.
@@ -60,7 +61,7 @@ class SharedRequests:
         self._under_way += 1
         try:
             if self._under_way == 1 and request.delays:
-                # Concurrent delays have mostly merged already, so waiting for others would only cost time.
+                # Send at once: concurrent transactions with delays are usually merged before they get here.
                 return await endpoint.unary(method, request, timeout)
             unsent = self._unsent.setdefault((endpoint, changes), [])
             unsent.append(own)
@@ -129,7 +130,8 @@ class SharedRequests:
             unknown_call = error.code() is grpc.StatusCode.UNIMPLEMENTED
             if unknown_call or error.code() in _DENIED:
                 self._alone_until = asyncio.get_running_loop().time() + _ALONE_SECONDS
-            # A token can expire after the broker has begun, so a denial leaves the outcomes unknown.
+            # A denied call keeps the default error, which says that the outcomes are unknown. The token may
+            # have expired after the broker had begun to commit.
             if error.code() not in _DENIED:
                 failure = None if unknown_call else error.with_traceback(None)
         finally:
@@ -139,7 +141,8 @@ class SharedRequests:
 
 def method_for(request: bus_pb2.TransactRequest) -> Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse]:
     """Return the method for a single transaction."""
-    # Brokers that would silently ignore delays have neither ``Delays.Transact`` nor ``TransactMany``.
+    # Delays use their own method, so that an old broker refuses the call instead of silently ignoring them.
+    # Such a broker lacks ``TransactMany`` too.
     return Delays.Transact if request.delays else EventBus.Transact
 
 

@@ -23,7 +23,8 @@ from holdfast.text.plain_text import plain
 if TYPE_CHECKING:
     from cryptography import x509
 
-#: The timeout of a test connection to a broker, and the pause between two. Both are short, as a call waits.
+#: The timeout of a test connection, and the pause between two tests. Both are short, because a failed call
+#: waits for the result.
 _LOOK_SECONDS = 1.0
 _AGAIN_SECONDS = 1.0
 #: The pause before the next test connection if the broker did not answer.
