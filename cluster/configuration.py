@@ -235,7 +235,7 @@ def check_step(old: Configuration, new: Configuration) -> None:
     if old.level == FIRST:
         before, after = set(old.voters), set(new.voters)
     else:
-        # A new data directory makes a new voter, because the broker has lost its votes and its log.
+        # A broker with a new data directory has lost its votes and its log, so it counts as another voter.
         before = {m.node_id + m.directory.hex() for m in old.members if m.votes}
         after = {m.node_id + m.directory.hex() for m in new.members if m.votes}
     if len(new.members) > max(MAX_MEMBERS, len(old.members)):

@@ -37,7 +37,7 @@ from holdfast.storage.port import Store, Usage
 
 __all__ = ["Engine", "EngineSettings"]
 
-# PySyncObj compares times strictly: wake just after a deadline, not at it.
+# PySyncObj acts only when the time is greater than a deadline, so the engine wakes this much later.
 _TICK = 0.0001
 # A stopping leader waits at most this many seconds for its successor, in short turns.
 _HAND_OVER_LIMIT = 5.0
@@ -111,7 +111,7 @@ class Engine:
         self._next_commit = float("-inf")
         self._full = False
         self._usage: Usage | None = None
-        # The engine measures the free space in every turn once two turns could use it up.
+        # Below this much free space, two turns could fill the store, so the engine measures it in every turn.
         self._near_full = 2 * (settings.turn_append_bytes + settings.max_op_bytes)
         self._delivered: tuple[object, ...] = ()
         self._again = False
@@ -462,8 +462,8 @@ class Engine:
         if settings.early_results:
             self._report(completed=requests)
         if journal.needs_commit:
-            # The leader always flushes its own copy. Relying on two followers instead does not raise
-            # throughput, and it makes the slowest deliveries slower.
+            # The leader always flushes its own copy. A majority of followers would also make entries durable,
+            # but relying on them does not raise throughput, and it worsens the tail latency.
             before = clock()
             core.persist_store()
             flushed = True
@@ -540,7 +540,8 @@ class Engine:
         settings = self._settings
         self._next_usage = now + settings.usage_interval
         if (self._full or self.core.no_room or self._requests.refuses) and now >= self._next_commit:
-            # Deleted rows free space only at an LMDB commit, which small writes can postpone for long.
+            # Commit now, because deleted rows free their space only at an LMDB commit. While all writes are
+            # small, no commit may happen for a long time.
             self._next_commit = now + _COMMIT_FULL
             self.core.commit_store()
             self._store.commit()

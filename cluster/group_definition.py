@@ -32,7 +32,8 @@ MAX_TOPICS = 64
 MAX_PATTERNS = 8
 #: The value of ``fair_by`` that makes each key a tenant. Any other value names a header.
 BY_KEY = "key"
-#: A filter's maximum length. The state machine checks nothing else, so that no rule depends on the parser.
+#: A filter's maximum length. The state machine checks only the length, so that no replicated rule depends on
+#: the filter's parser.
 _MAX_WHERE = 2_048
 _MAX_HEADER_NAME = 256
 _PATTERN = re.compile(rf"[A-Za-z0-9._*?-]{{1,{MAX_NAME}}}")
@@ -112,7 +113,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
 _SETTINGS = {each.field.removesuffix(".patterns"): each for each in GROUP_SETTINGS.values()}
 _NUMBERS = {field: each for field, each in _SETTINGS.items() if each.bounds}
 _FIRST_NUMBERS = [field for field, each in _NUMBERS.items() if not each.feature]
-#: The bounds of each number. A refusal is a replicated result, so the order of the checks must stay.
+#: The bounds of each number. Do not reorder them: every broker must return the same first error.
 _BOUNDS = {
     **{field: _NUMBERS[field].wire_bounds for field in _FIRST_NUMBERS},
     "tenant_rate": (1, Rate.MAX_RECORDS),
@@ -123,7 +124,7 @@ _BOUNDS = {
 }
 #: These fields never change, because a change would alter the meaning of retry rows and of records in flight.
 _FIXED = tuple(field for field, each in _SETTINGS.items() if each.fixed)
-#: A conflict names the first of these fields that differs.
+#: If several of these fields differ, the error for the conflict names the first one.
 _COMPARED = (
     *(*_FIXED, "topics", "patterns", "exclude", "where", *_FIRST_NUMBERS),
     *("dead_letter_topic", "dead_letter_filter_errors", *_SETTINGS),
@@ -457,8 +458,8 @@ def _check_together(d: Definition) -> None:
     if d.dead_letter_topic and d.reads(d.dead_letter_topic):
         raise _invalid("dead_letter_topic", f"{d.dead_letter_topic!r} is a topic the group reads")
     if d.semantics == Semantics.AT_MOST_ONCE:
-        # An at-most-once record is settled before its delivery. So it is never retried, and a key has no ack
-        # to wait for.
+        # An at-most-once record is settled before its delivery. So the record is never retried, and ordering
+        # by key has no ack to wait for.
         if d.ordering == Ordering.KEY:
             raise _invalid("ordering", "by key needs semantics other than at_most_once")
         if d.max_attempts:

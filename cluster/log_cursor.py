@@ -9,7 +9,7 @@ from holdfast.storage import partitions, rewrites
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
-#: The work of one step, in records that are looked up by their key. A step takes a few milliseconds.
+#: One step does as much work as looking up this many records by their keys. That takes a few milliseconds.
 STEP_WORK = 8_000
 #: The work of handling an index row, and of passing over a row that is not wanted.
 ROW_WORK, _UNWANTED_ROW_WORK = 20, 4

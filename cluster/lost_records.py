@@ -49,7 +49,8 @@ class LostRecords:
             )
         self._w, self._reader = w, archive.with_chunks(w, chunks)
         self.last_index = journal.read_meta(w).last_index
-        # A leader acknowledges entries before this disk knows that they are committed.
+        # Apply the uncommitted entries too. The leader may have acknowledged them to producers before this
+        # broker learned that they were committed.
         apply_rest(w)
 
     def appended(self, topic: TopicRow) -> Iterator[records_pb2.Record]:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from holdfast.errors import InvalidArgumentError
 
-#: The first audit record creates this topic. Changing or deleting the topic is audited in it, too.
+#: This topic is created with the first audit record. It also records changes to itself, and its deletion.
 AUDIT_TOPIC = "holdfast.audit"
 
 MAX_NAME = 249

@@ -86,7 +86,8 @@ class PeerActive:
 TransportEvent = PeerConnected | PeerDisconnected | PeerMessage | PeerActive | PeerRefused
 
 
-#: This refusal means that another process has the peer's name, so the refusal may end at any moment.
+#: A peer refuses a link with this reason while another process has the same broker name. That process can
+#: stop at any moment, so the refusal is temporary.
 IN_USE = "IN_USE"
 
 

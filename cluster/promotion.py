@@ -101,10 +101,12 @@ def promote(w: Writer, promotion: Promotion, directory: bytes, history: bytes) -
 def shared_index(r: Reader, parent: Parent) -> int:
     """Return the index up to which a log of the parent history certainly equals the promoted log."""
     meta = journal.read_meta(r)
-    # The leader that wrote the end of the promoted log had all entries that were committed up to its term.
+    # The leader of the promoted log's last term had every entry that was committed up to that term. So if
+    # this log has seen no later term, its committed entries match up to the promoted log's end.
     certain = parent.last_index if meta.term <= parent.last_term else parent.commit_index
     committed = min(certain, max(meta.commit_index, meta.applied_index))
-    # Two logs that end in the same term are both prefixes of the log of that term's leader.
+    # Two logs that have an entry of the promoted log's last term both copied that term's leader. So they
+    # match up to that entry, even if it is not committed.
     for index in range(min(parent.last_index, meta.last_index), committed, -1):
         term = journal.verified_term(r, index)
         if term == parent.last_term or (index <= meta.base_index and meta.base_term == parent.last_term):

@@ -122,7 +122,7 @@ def _alone(own: Member, level_before: int, history: bytes) -> Configuration:
 def _begin(w: Writer, own: Member, number: int, min_term: int = 0) -> None:
     membership.write(w, Membership.JOINED)
     configuration.write_founders(w, [own.node_id])
-    # No older release has run on this directory under its new name.
+    # Record the latest level, because no older release can have run on the directory under its new name.
     incarnation.write(w, Incarnation(own.directory, 0, LATEST))
     incarnation.clear_successor(w)
     mark_store(w, number)

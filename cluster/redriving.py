@@ -32,7 +32,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: After this many redrives, a record is redriven only by force.
+#: After this many redrives of a record, another one needs ``force=True``.
 MAX_REDRIVES = 3
 #: ``Redrive.plan`` raises these errors for a dead letter that cannot be redriven and stays in the list.
 REFUSALS = FailedPreconditionError, RecordTooLargeError, RedriveLoopError, UnknownTopicError
@@ -144,7 +144,7 @@ class Redrive:
             if route is None:
                 raise _unread(f"there is no route {name!r} any more")
             target = self._target(reader, route.definition.target)
-            # The size is checked later, because force lifts that limit.
+            # Do not check the size here. A later check does, unless the redrive has ``force=True``.
             unlimited = replace(target, max_record_bytes=_ANY_SIZE)
             sources = route.sources(topics.scan(reader))
             self._routes[name] = Rule(name, route.definition, unlimited, self._limits, sources), target
@@ -215,7 +215,8 @@ class Redrive:
     def _check_schema(self, reader: Reader, planned: Planned, evaluator: Evaluator, *, quotes: bool) -> None:
         target, record, death = planned.target, planned.record, planned.found.letter.death
         if death.group and target.name == death.topic:
-            return  # The topic has accepted this record before, and its group still has to handle it.
+            # Skip the check: the topic has accepted this record before, and the group must still handle it.
+            return
         schema = self._schema_of(reader, target)
         if schema and (refusal := schema.refusal(record.key, record.value, evaluator.spend)):
             reason = refusal.message if quotes else f"the record violates the schema of topic {target.name!r}"

@@ -15,8 +15,8 @@ _MEASURE_SHARE = 1 / 2
 _COMPACTION_SHARE = 3 / 8
 _FAILURE_SHARE = 1 / 4
 _GROWTH_SHARE = 1 / 2
-#: These operations add rows, and none of them is needed to free space. A transaction counts because it stores
-#: its result.
+#: These operations add rows, and none of them is needed to free space. A transaction is among them because it
+#: stores its result.
 _GROWING = frozenset(("create_topic", "set_schema", "set_schedule", "set_route", "start_replay", "transact"))
 _NO_TRACEBACK = "(not stored: the brokers were full)"
 
@@ -34,8 +34,8 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         if _failures(op):
             return not others_fuller and missing <= _FAILURE_SHARE * spare
         if op.transact.consume:
-            # An exactly-once group acknowledges with a transaction, and the transaction's stored result
-            # expires by itself.
+            # Let this transaction use all spare bytes, because an exactly-once group acknowledges with it.
+            # Its stored result expires by itself.
             return missing <= spare
         grows = op.WhichOneof("op") in _GROWING
         return not grows or (not others_fuller and missing <= _GROWTH_SHARE * spare)
@@ -43,8 +43,8 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         return missing <= _MEASURE_SHARE * spare
     if not op.rewrite.compaction:
         return missing <= _MOVE_SHARE * spare
-    # A move frees more space than it takes. A compacted batch takes extra space for as long as its old entry
-    # stays.
+    # Compaction gets a smaller share than moves. A move frees more space than it takes, but a compacted batch
+    # takes extra space for as long as its old entry stays.
     return not others_fuller and missing <= _COMPACTION_SHARE * spare
 
 

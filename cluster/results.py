@@ -162,8 +162,7 @@ class EngineStatus:
     configuration: Configuration | None = None
     configuration_index: int = 0
     level: LevelStatus = LevelStatus(FIRST, FIRST)
-    #: This is false while the node leads and refuses publishes, or at least large publishes, for lack of
-    #: space.
+    #: This is false while the node leads and lacks the space for some or all publishes.
     has_room: bool = True
     #: This is the random name of the node's data directory.
     directory: bytes = b""
@@ -176,7 +175,7 @@ class EngineStatus:
     #: This lists the name and peer address of each copied broker that was refused because the original still
     #: answers.
     refused_copies: tuple[tuple[str, str], ...] = ()
-    #: Promotions have replaced these histories with the present history.
+    #: The ids of the earlier histories from which promotions have led to the present history.
     parent_histories: tuple[bytes, ...] = ()
     #: This says why the node is fenced after a promotion, or is empty if the node is not fenced.
     fence: str = ""
@@ -184,7 +183,7 @@ class EngineStatus:
     missing_links: tuple[str, ...] = ()
     #: If true, the node is empty, knows no cluster, and may found one only at an operator's request.
     waits_for_founding: bool = False
-    #: This node has given up the transfer of leadership that was requested last.
+    #: If true, this node has given up the most recently requested transfer of leadership.
     transfer_aborted: bool = False
     #: The space that the store used at the last measurement.
     usage: Usage | None = None

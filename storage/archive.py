@@ -44,7 +44,7 @@ class ObjectRow(msgspec.Struct, frozen=True, gc=False):
     number: int
     topic_id: int
     history: bytes  # The history that has written the object.
-    since_us: int  # When the object was opened, or last lost a chunk.
+    since_us: int  # When the object was opened, or when a chunk in it last became unused.
     is_open: bool = True  # Chunk rows may still be added.
     size: int = 0  # This is 0 if no chunk row has ever referred to the object.
     used: int = 0  # The bytes that chunk rows refer to.

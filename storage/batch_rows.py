@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-#: Describing a moved batch in its new entry takes at most this many bytes. With a lower number, the new entry
-#: could itself seem worth freeing, and its batches would move forever. The number affects replicated rows, so
-#: a change needs a new feature level.
+#: A moved batch needs at most this many bytes of metadata in its new entry. If this number were too low, the
+#: new entry would itself seem worth freeing, and its batches would move forever. The number affects
+#: replicated rows, so a change needs a new feature level.
 BATCH_OVERHEAD = 192
 
 

@@ -23,7 +23,7 @@ from holdfast.storage.port import Reader
 _VERSION = 1
 _HEADER = struct.Struct(">BIIQI")  # The fields are version, topic, partition, base offset and number of rows.
 _ROW = struct.Struct(">IIqqqqQQ17pQI")
-#: The leader packs while it serves publishes, so speed matters more than size.
+#: The leader compresses chunks while it serves publishes, so speed matters more than size.
 _ZSTD_LEVEL = 1
 
 

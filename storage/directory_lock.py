@@ -124,8 +124,8 @@ class DirectoryLock:
     def stopped(self, environment: Path | None) -> None:
         """Record that the directory is no longer in use."""
         last = None if environment is None else _last_transaction(environment)
-        # If this write fails, the file still says "running". That does not prevent a restart in the same
-        # directory.
+        # A failed write can be ignored. The file then still says "running", which does not prevent a restart
+        # in the same directory.
         with suppress(OSError):
             self._write("" if last is None else f"stopped {last}")
             flush_file(self._file)

@@ -38,8 +38,8 @@ DAMAGE = (
     lmdb.VersionMismatchError,
 )
 
-#: This program reads every page that is in use. It makes a compacting copy, which also reads the free list,
-#: and it scans the large values that the copy skips.
+#: This script reads every page that is in use. It makes a compacting copy, which also reads the free list. It
+#: also scans the large values, because the copy skips them.
 _READ_ALL = """
 import lmdb, os, sys
 env = lmdb.open(sys.argv[1], readonly=True, lock=False, max_dbs=len(sys.argv))
@@ -71,8 +71,8 @@ class Environment:
         self._closed = False
         try:
             path.mkdir(parents=True, exist_ok=True)
-            # Do this before opening the environment, because closing any descriptor of a file releases LMDB's
-            # locks on that file.
+            # Set the owner before opening the environment. Doing so opens and closes the file, and closing
+            # any descriptor of a file releases LMDB's locks on it.
             for name in ("data.mdb", "lock.mdb"):
                 inherit_owner(path / name, within=path.parent, create=True)
             self.env: lmdb.Environment = lmdb.open(
@@ -103,8 +103,8 @@ class Environment:
         file = self.path / "data.mdb"
         if file.stat().st_size >= (self.env.info()["last_pgno"] + 1) * self.env.stat()["psize"]:
             return
-        # An intact file can be short too, because LMDB never writes pages that one transaction both allocates
-        # and frees.
+        # A short file may still be intact, because LMDB never writes pages that one transaction both
+        # allocates and frees. So read every page in a child process, and see whether the child crashes.
         command = [sys.executable, "-c", _READ_ALL, str(self.path), *(table.value for table in Table)]
         status = subprocess.run(command, capture_output=True, check=False).returncode
         # Other signals come from outside, as when a service is stopped, and say nothing about the file.
@@ -117,8 +117,8 @@ class Environment:
         with self.env.begin() as txn:
             found = set(txn.cursor().iternext(values=False)) - {EPOCH}
         known = {table.value.encode() for table in Table}
-        # Unknown tables together with missing tables mean damage, because another release has either fewer or
-        # more tables.
+        # An older release has only fewer tables, and a newer release only more. So a store with both unknown
+        # and missing tables is damaged.
         if found - known and known - found:
             self.env.close()
             raise StorageError(f"the list of tables in {self.path} is damaged; {START_OVER}")

@@ -33,18 +33,19 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     retrying: int = 0  # The number of the flow's rows in ``retries``.
     settled_at_us: int = 0  # The log time at which a record was last settled.
     owner: str = ""  # The id of the member that owns the partition.
-    #: The log index of the last seek, or of the group's first position if records followed it (see
-    #: ``notes_first_position``). It is 0 if there was neither since feature level 4.
+    #: The log index of the last seek. Without a seek, it is the index of the group's first position, if
+    #: records followed that position (see ``notes_first_position``). It is 0 if neither happened since
+    #: feature level 4.
     restart_index: int = 0
-    #: The offset from which the entry at ``restart_index`` made the group read.
+    #: The offset at which the group began to read after the entry at ``restart_index``.
     restart_offset: int = 0
     #: The parked records that were discarded since the last seek lie in this range of offsets.
     discarded_first: int = 0
     discarded_end: int = 0
     #: Since the last seek, every record whose member died or fell silent lies below this offset.
     lost_below: int = 0
-    #: These ranges narrow down the lost records. First offsets and ends alternate, and an empty tuple means
-    #: all records below ``lost_below``.
+    #: The ranges of offsets that hold those lost records, as alternating first and end offsets. An empty
+    #: tuple means that any record below ``lost_below`` may be among them.
     lost: tuple[int, ...] = ()
 
 

@@ -189,5 +189,6 @@ def digest(r: Reader) -> bytes:
 
 def _add_held(w: Writer, group: str, n: int) -> None:
     row = read(w, group) or GroupRow()
-    # The count stops at 0, because a recreated group has not counted the offsets that ``forget`` left behind.
+    # Never go below 0. A recreated group's count omits the offsets that ``forget`` left behind, but deleting
+    # those offsets still lowers the count.
     write(w, group, GroupRow(max(row.held + n, 0), row.generation, row.definition))

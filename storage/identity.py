@@ -182,7 +182,7 @@ def open_existing(data_dir: Path) -> Iterator[tuple[LmdbStore, str, str]]:
     try:
         path = directory.current()
         if path is None:
-            # `holdfast up` puts a broker's log and its data directory into one folder.
+            # The user may have named the parent folder, in which `holdfast up` keeps a broker's log and data.
             hint = f"; did you mean {data_dir / 'data'}?" if (data_dir / "data").is_dir() else ""
             raise DataDirectoryError(f"{data_dir} holds no data of a broker{hint}")
         store = LmdbStore(path, quota_bytes=DEFAULT_MAP_SIZE, housing=directory)

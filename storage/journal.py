@@ -171,10 +171,10 @@ def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
     """
     wanted = r.scan_keys(Table.REFS)
     crc, extend, stored_crc = google_crc32c.value, google_crc32c.extend, _CRC.unpack_from
-    # Where the log is trimmed, both tables have the same keys, so a scan saves a lookup for each entry.
+    # Where the log is trimmed, JOURNAL has the same keys as REFS, so a scan saves a lookup for each entry.
     for row, key in zip(r.scan(Table.JOURNAL), wanted, strict=False):
         found, value = row
-        # This inlines the check of ``parse_value``, which would cost more than reading a small entry.
+        # This inlines the check of ``parse_value``, because a call costs more than reading a small entry.
         if (
             found != key
             or len(value) < ROW_HEADER
@@ -487,7 +487,7 @@ def _read_u64(r: Reader, key: bytes) -> int:
 def _last_index(r: Reader) -> int:
     base_index = _read_base(r)[0]
     last = r.last_key(Table.JOURNAL)
-    # The table's last key is not always the log's end, because all remaining rows may lie below the base.
     if last is not None and len(last) != _U64.size:
         raise damaged_table(Table.JOURNAL)
+    # The table's last key is not always the log's end, because all remaining rows may lie below the base.
     return base_index if last is None else max(base_index, _U64.unpack(last)[0])

@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 DEFAULT_MAP_SIZE = 1 << 40
 
 
-#: A reader tries this often to begin a read. An attempt fails only if the writer commits during it.
+#: A reader tries at most this many times to begin a read. A try fails only if the writer commits during it.
 _TRIES = 1000
 
 
@@ -95,8 +95,9 @@ class _Snapshot:
     ) -> None:
         assert self._environment is not None
         self._txn.abort()
-        # py-lmdb frees the reader slot only when the transaction object is collected. The caller may keep
-        # the view, as a waiting coroutine does, so the view must drop its references.
+        # py-lmdb frees the reader slot only when the transaction object is collected. A caller, such as a
+        # waiting coroutine, might still hold the view, so the view must drop its references to the
+        # transaction.
         self.base.let_go()
         self._txn = None
         self._environment.leave()
@@ -293,8 +294,8 @@ class LmdbStore:
             self._housing.switch(side.environment.path)
             side.in_use()
         except BaseException as error:
-            # A restart may open either the old or the new environment, so this process must no longer write
-            # or remove either.
+            # It is unknown whether a restart will open the old or the new environment. So this process must
+            # not write to or remove either of them.
             self._side.fail(f"installing a snapshot failed; end the process and start again: {error}")
             raise
         self._side.close()

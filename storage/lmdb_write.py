@@ -52,7 +52,7 @@ def _is_full(error: lmdb.Error | OSError) -> bool:
 
 def _remedy(error: lmdb.Error | OSError, folder: Path) -> str:
     code = error.errno if isinstance(error, OSError) else getattr(error, "code", None)
-    # LMDB calls a write that was cut short by a full disk an I/O error.
+    # LMDB reports a write that a full disk cut short as an I/O error, so check the free space for EIO.
     if code in _NO_SPACE or (code == errno.EIO and _has_no_room(folder)):
         return "the disk is full: free space on it, and start this broker again"
     return START_OVER if isinstance(error, DAMAGE) else "end the process and start again"
@@ -310,7 +310,7 @@ class WriteSide:
             if self._ahead is not None:
                 self._ahead.start(self._epoch + 1)
         except (lmdb.Error, OSError) as error:
-            # LMDB calls a write that was cut short by a full disk an I/O error.
+            # EIO counts as a full disk too, because LMDB reports a write that was cut short as an I/O error.
             if self._staged and (_is_full(error) or getattr(error, "code", None) == errno.EIO):
                 raise StorageFullError(f"no space for the snapshot: {error}") from error
             # The process must end: the commit may not be on disk, and a second fsync may falsely succeed.
@@ -338,7 +338,7 @@ class WriteSide:
         try:
             done = ahead.append(writer.changes.list)
         except OSError as error:
-            # As after a failed commit, the record may or may not be on disk.
+            # The process must end, as after a failed commit, because the record may or may not be on disk.
             self.fail(f"writing ahead failed; {_remedy(error, self.environment.path)}: {error}")
             raise StorageError(self._failed or "") from error
         if not done:
@@ -356,8 +356,8 @@ class WriteSide:
             return
         changes = writer.changes
         if changes.shown_size > AHEAD_FILE or writer.freed >= _COMMIT_FREED or writer.failed is not None:
-            # Commit to free deleted pages, and to limit the overlay to the write-ahead log plus one
-            # transaction.
+            # Commit to free deleted pages, and to keep the overlay no larger than the write-ahead log plus
+            # one transaction.
             self.commit()
         elif changes.shown < len(changes.list):
             self.overlays[0].take(changes.list[changes.shown :])

@@ -25,7 +25,7 @@ class MemberRow(msgspec.Struct, frozen=True, gc=False):
     """Describes one member of a group."""
 
     name: str  # The name is only for display.
-    fixed: bool  # The member is static: it keeps its id and its partitions across restarts.
+    fixed: bool  # If true, the member is static: it keeps its id and its partitions across restarts.
     grace_ms: int  # The member stays in the group for this long after its stream has ended.
     joined_at_us: int
     lease: bytes = b""  # A receiver's `StoredLease` follows the name, from format 10 on.

@@ -53,7 +53,7 @@ _BASE_OFFSET = attrgetter("base_offset")
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
 
-#: A read of many batches takes this many more bytes of a log entry, which costs less than a second read.
+#: A read of many batches fetches this many extra bytes of a log entry. That costs less than a second read.
 _READ_AHEAD = 4_096
 #: The times of a partition before its first batch. The value is earlier than any record's time.
 NO_TIME = -(1 << 63)
@@ -354,8 +354,9 @@ def offset_at_time(
     if state is None:
         return 0
     by_append, whole, r = basis == "append", r, archive.outline(r)
-    # Binary search works because neither time decreases with the offset. Every batch below ``low`` is too
-    # early, and the batch at ``high``, if there is one, is not.
+    # Binary search works because neither the append time nor the running maximum of the record times
+    # decreases with the offset. Every batch below ``low`` is too early, and the batch at ``high``, if any, is
+    # not.
     low, high = state.start_offset, state.next_offset
     while low < high:
         row = index_at(r, topic_id, partition, (low + high) // 2)
@@ -423,7 +424,7 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
         return row.data  # The hash of the whole chunk was checked when it was unpacked.
     data = r.get_slice(_JOURNAL, journal.row_key(row.log_index), row.position, row.length)
     if data is None:
-        # The caller may have kept the row since a snapshot in which the batch was still local.
+        # The batch may have moved to the archive since the caller read the row, so look for it there.
         archived = _archived_at(r, row.topic_id, row.partition, row.base_offset)
         if archived is not None and archived.check == row.check:
             return read_batch(r, archived)
@@ -451,7 +452,7 @@ def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
     index, start, entry = 0, 0, b""
     for row in rows:
         at = row.position - start
-        # Concurrent publishes share a log entry, so one read takes the following batches too.
+        # Concurrent publishes share a log entry, so read ahead to get the following batches too.
         if not row.data and (row.log_index != index or not 0 <= at <= len(entry) - row.length):
             index, start, at = row.log_index, row.position, 0
             entry = r.get_slice(_JOURNAL, journal.row_key(index), start, row.length + _READ_AHEAD) or b""
@@ -459,7 +460,7 @@ def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
     checks = struct.unpack(f">{2 * len(rows)}Q", b"".join(map(xxhash.xxh3_128_digest, batches)))[1::2]
     if list(checks) == [row.check for row in rows]:
         return batches
-    # A batch is damaged, or a row of format 1 has no hash.
+    # Either a batch is damaged, or a row of format 1 has no hash. So verify the batches one by one.
     batches.clear()
     with suppress(DamagedRowError):
         for row in rows:

@@ -71,8 +71,8 @@ MAX_KEY_BYTES = 511
 class Reader(Protocol):
     """Reads a consistent view of the store. Results are copies, and never refer to the memory map."""
 
-    #: This function supplies archived rows. If it is None, as in every writer, each chunk appears as one
-    #: batch.
+    #: This function supplies the index rows of archived chunks. If it is None, as in every writer, each chunk
+    #: appears as one batch.
     chunks: ChunkSource | None = None
 
     def get(self, table: Table, key: bytes) -> bytes | None: ...

@@ -42,7 +42,7 @@ class ProducerRow(msgspec.Struct, frozen=True, gc=False):
     epoch: int
     last_sequence: int  # The sequence number of the last record, or -1 before the first.
     last_time_us: int  # The log time of the producer's last append.
-    # This is ``recent`` in stored form, because every append copies it and few need to decode it.
+    # This is ``recent``, still encoded. Every append copies it, but few appends need to decode it.
     packed: bytes = b""
 
     @property

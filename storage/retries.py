@@ -52,8 +52,8 @@ class RetryRow(msgspec.Struct, frozen=True):
     # Each error has its log time and its text. The oldest error comes first.
     errors: tuple[tuple[int, str], ...] = ()
     traceback: str = ""  # The traceback of the last error.
-    # A member may hold this many records including this suspect. With 0, the suspect runs alone in its
-    # process.
+    # A member that holds this suspect is sent at most this many records in all. With 0, the suspect runs
+    # alone in its process.
     width: int = 0
     is_postponed: bool = False  # The member asked for a wait, as ``RetryLater`` does.
 

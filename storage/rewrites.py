@@ -19,7 +19,7 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import PartitionState, Rewrites
 from holdfast.storage.port import Reader, Table, Writer
 
-#: A row's count has 32 bits.
+#: A hole covers at most this many records, because a row's count has 32 bits.
 _MAX_HOLE = (1 << 32) - 1
 _KEPT = re.compile("0+")
 _REMOVED = re.compile("1+")

@@ -131,8 +131,8 @@ def write(w: Writer, row: TopicRow) -> None:
     if known is not None and known.name != row.name:
         raise StorageError(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
     if known is None and (forgotten := w.get(Table.TOPICS, _FORGOTTEN)) and not any(deleted(w, row.name)):
-        # This name's "d" row may have been dropped. Assume that it was, because a needless warning is better
-        # than a silent gap.
+        # This name may have had a "d" row that was dropped, so give it the values of the "f" row. A needless
+        # warning to readers is better than a silent gap.
         w.put(Table.TOPICS, b"d" + row.name.encode(), forgotten)
     w.put(Table.TOPICS, by_name, _U32.pack(row.id))
     w.put(

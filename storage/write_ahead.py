@@ -51,12 +51,13 @@ from holdfast.storage.seal import SEAL_BYTES
 logger = logging.getLogger(__name__)
 
 #: Changes with more bytes of keys and values than this are committed directly, so that they are not written
-#: twice. A limit of 512 KiB improves the typical delivery latency, but not the 99th percentile.
+#: twice. Raising the limit to 512 KiB would improve the typical delivery latency, but not the 99th
+#: percentile.
 AHEAD_CHANGES = 64 << 10
 #: The size of the file. If a record no longer fits, the store commits instead.
 AHEAD_FILE = 1 << 20
 
-#: Key of the row in ``META`` that names the first release that knows the store's format.
+#: The row in ``META`` with this key names the earliest release that can open the store's format.
 RELEASE = b"release"
 
 #: Key of the row that counts commits; its value is made by ``pack_epoch``.
@@ -198,8 +199,8 @@ class WriteAhead:
             # Flush an existing file too, because its creator may have crashed before the flush.
             flush_file(self._fd)
             if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-                # Drop the file from the page cache, which would otherwise hold it as one unit and count all
-                # of it as written at each flush.
+                # Drop the file from the page cache. Linux would otherwise cache it as one unit, and count the
+                # whole file as written at each flush.
                 os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
             flush_directory(self._path.parent)
             if not self._prepared.exists():

@@ -17,7 +17,7 @@ MARKER = "holdfast-archive"
 #: In a directory, an interrupted write leaves a file with this suffix.
 UNFINISHED = ".part"
 _OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})(-[0-9a-f]{16})?\.chunks)(?:\.part)?")
-#: The leader writes trace files into this folder, so that copies of a cluster notice each other.
+#: The leader writes trace files into this folder, so that twins (copies of one cluster) notice each other.
 TRACES = f"{MARKER}.traces"
 _TRACE_NAME = re.compile(rf"{re.escape(TRACES)}/([0-9a-f]+)-([0-9a-f]{{16}})")
 _CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")

@@ -15,14 +15,13 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
-#: Batches that are due for the archive wait at most this long for an object to fill. The append times in a
-#: chunk also differ by at most this much, because retention keeps a chunk until its last batch has expired.
+#: A batch that is due for the archive waits at most this long for more batches to fill an object. This also
+#: limits the span of append times in a chunk, because retention keeps a chunk until its last batch expires.
 _GATHER_US = 3_600_000_000
 #: Topics with more partitions than this get smaller chunks, because a merged replay holds one chunk of every
 #: partition in memory.
 _WIDE_TOPIC = 16
-#: The planner adds this many bytes to each batch's size, which limits how many tiny batches fit into an
-#: object.
+#: The planner counts each batch as this many bytes larger, to limit the number of tiny batches in an object.
 _ROW_BYTES = 100
 
 

@@ -17,7 +17,7 @@ from holdfast.v1 import log_pb2
 
 #: A draft is full at this size, because a larger log entry would delay the entries of producers.
 MAX_BYTES = 256 << 10
-#: One call adds at most three rows: a batch's row, and a hole on each side of the batch.
+#: Adding one batch adds at most three rows: the batch's own row, and a hole on each side of the batch.
 _ROWS_PER_CALL = 3
 
 
@@ -49,8 +49,8 @@ class RewriteDraft:
         self._bytes = 0
         #: The keys are (topic id, partition, base offset).
         self._changes: dict[tuple[int, int, int], _Change] = {}
-        #: This maps each partition to the index of its last rewrite, as read when the draft first changed the
-        #: partition.
+        #: This maps each partition to the log index of its last rewrite. The draft reads that index when it
+        #: first changes the partition.
         self._expected: dict[tuple[int, int], int] = {}
 
     def __bool__(self) -> bool:

@@ -7,8 +7,8 @@ from holdfast.storage import partitions, topics
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 
-#: Compaction waits for a batch to expire only in the last quarter of the batch's life. So the space that is
-#: not yet freed stays proportional to the topic's size, however short the retention is.
+#: Compaction waits for a batch to expire, instead of moving it, only in the last quarter of the batch's life.
+#: This keeps the unfreed space proportional to the topic's size, however short the retention is.
 _LAST_PART = 4
 
 
@@ -19,7 +19,7 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
     if topic is None or state is None:
         return True
     if topic.name == AUDIT_TOPIC:
-        return False  # Some audit records outlive their retention.
+        return False  # Some audit records outlive their retention, so their expiry cannot be predicted.
     appended_us = partitions.appended_by(reader, state, row)
     life_us = 1_000 * topic.retention_ms
     if life_us and appended_us + life_us - now_us <= min(within_us, life_us // _LAST_PART):
@@ -30,12 +30,12 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
         return True
     if not topic.retention_bytes or not state.bytes:
         return False
-    # Under a limit of size, a batch lives for as long as the partition takes to fill at its past rate.
+    # Under a size limit, a batch lives for as long as the partition takes to fill at its past rate.
     first = partitions.index_at(reader, row.topic_id, row.partition, state.start_offset) or row
     span_us = state.last_append_us - partitions.appended_by(reader, state, first)
     life_us = span_us * topic.retention_bytes // state.bytes
     if state.bytes > topic.retention_bytes and appended_us + life_us <= state.last_append_us:
         return True
-    # A batch that should have expired long ago does not count, because publishing has slowed down and the
-    # batch may stay forever.
+    # A batch whose estimated expiry is long past does not count as expiring. It shows that publishing has
+    # slowed down, so the batch may stay forever.
     return abs(appended_us + life_us - now_us) < min(within_us, life_us // _LAST_PART)

@@ -26,8 +26,8 @@ _SMALL = BATCH_OVERHEAD + MIN_UNUSED
 def next_unmeasured(reader: Reader, from_index: int = 0) -> int | None:
     """Return the log index of the next entry to measure; None if none is left, or the level is too low."""
     found = next(references.scan(reader, max(from_index, cursors.measured_below(reader))), None)
-    # If an entry beyond the cursor has a size, it was applied at level 5. Then no later entry needs measuring
-    # either.
+    # An entry beyond the cursor that already has a size was applied at level 5. So were all later entries,
+    # and nothing is left to measure.
     if found is None or found[1].size or applied_level(reader) < MEASURING.level:
         return None
     return found[0]
@@ -58,8 +58,8 @@ class Measuring:
             if self._collect(reader):
                 return None
         except DamagedRowError:
-            # Store the measurements so far before raising, so that they survive if the damaged entry is
-            # skipped.
+            # Return any measurements first, so that they are stored even if the caller skips the damaged
+            # entry. The next step raises the error again.
             if not self._op.below:
                 raise
         self.done = not self._op.below

@@ -10,8 +10,8 @@ from holdfast.storage import compactions, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
-#: A round reads every remaining record, so a round for a small change waits this many microseconds per
-#: remaining record. That is a second for a thousand records, and 17 minutes for a million.
+#: A round reads every remaining record, so a round with little to compact is postponed by this many
+#: microseconds per remaining record. That is a second for a thousand records, and 17 minutes for a million.
 _WAIT_PER_RECORD_US = 1_000
 
 

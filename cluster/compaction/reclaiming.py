@@ -17,8 +17,8 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.references import UNUSED_ONE_IN
 
-#: An entry waits at most this many microseconds for its batches to expire. The second value is for full
-#: disks.
+#: An entry's batches are not moved if they expire within this many microseconds. The second value applies
+#: when the disks are full.
 _WAIT_US = 300_000_000
 _URGENT_WAIT_US = 10_000_000
 #: On full disks, an entry is freed once a 16th of its bytes, or two pages of the store, are unused.
@@ -26,7 +26,8 @@ _URGENT_ONE_IN = 16
 _URGENT_BYTES = 8 << 10
 #: Moves on full disks write much and free little, so a run ends after this many operations.
 _URGENT_OPS = 1_024
-#: The leader remembers at most this many waiting entries, and searches any others again in each run.
+#: The leader remembers this many entries that wait for their batches to expire. It searches any further ones
+#: again in each run.
 _MAX_WAITING = 200_000
 
 
@@ -78,7 +79,7 @@ class Reclaiming:
         Raises:
             DamagedRowError: a row or an entry is damaged on this node; the next step begins with it.
         """
-        # Each move makes an erasure repeat its step in that partition, so the erasure goes first.
+        # Yield to a running erasure, because each move would make it repeat its step in that partition.
         if not self._urgent and erasures.running(reader):
             self.done = True
             return None
@@ -87,8 +88,8 @@ class Reclaiming:
             if self._collect(archive.outline(reader)):
                 return None
         except DamagedRowError:
-            # Store the draft before raising, so that the other entries are freed even if the damaged entry is
-            # skipped.
+            # Return any draft first, so that its entries are freed even if the caller skips the damaged
+            # entry. The next step raises the error again.
             if not self._draft:
                 raise
         if self._draft:
@@ -146,8 +147,8 @@ class Reclaiming:
     def _is_worth_freeing(self, reader: Reader, index: int) -> bool:
         found = references.read(reader, index)
         if not found.size:
-            # For an entry that was never measured, the store knows only how many bytes rewrites have left
-            # unused.
+            # The entry's size was never stored, only the bytes that rewrites have left unused. So the entry
+            # is worth freeing if a read at ``limit`` finds that the entry is no longer than that.
             limit = UNUSED_ONE_IN * waste.read(reader, index)
             return limit > 0 and not reader.get_slice(Table.JOURNAL, journal.row_key(index), limit, 1)
         if self._urgent:
@@ -164,8 +165,8 @@ class Reclaiming:
                 self._expiring += row.weight
         if search.done:
             self._search = None
-            # The entry waits only if that saves at least half of the move. Otherwise a long series of small
-            # batches, each about to expire, could hold it.
+            # Wait for the expiry only if at least half of the bytes to move will expire. Otherwise small
+            # batches that expire one after the other could postpone the move for a long time.
             if 2 * self._expiring < sum(row.weight for row in search.rows):
                 self._moving = search.rows
                 self._entries_left -= 1

@@ -23,7 +23,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: The runs and the offsets of one transaction, well within the limits of the state machine.
+#: One transaction settles at most this many runs and offsets, well within the state machine's limits.
 _MAX_RUNS = 1_024
 _MAX_SPAN = StateLimits().max_settled_ahead
 

@@ -21,7 +21,7 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: Keys that are freed in one step.
+#: One step frees the memory of this many keys.
 _FREED_PER_STEP = 50_000
 
 
@@ -57,7 +57,7 @@ class Round:
         self._draft = _new_draft()
         self._keys = LogCursor(*self._key, plan.clean_below, plan.old_below)
         self._removal = LogCursor(*self._key, 0, 0)  # Its end is known when the keys are read.
-        #: The removal returns to this offset when its draft is refused.
+        #: If a draft is refused, the removal of records starts again at this offset.
         self._confirmed = 0
 
     @property

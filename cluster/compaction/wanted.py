@@ -14,11 +14,11 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: The work of finding a batch by a binary search.
+#: Finding a batch by a binary search costs this many units of work.
 _SEARCH_WORK = 10 * ROW_WORK
 
-#: This holds a topic id, a partition and a batch's offset. An offset of None means the batches that the entry
-#: appended.
+#: This holds a topic id, a partition and a batch's offset. An offset of None stands for all batches that the
+#: entry appended to the partition.
 _Place = tuple[int, int, int | None]
 
 

@@ -57,8 +57,8 @@ class ChunkDraft:
             stored = partitions.index_scan(reader, row.topic_id, row.partition, chunk.base_offset)
             self._rows[chunk] = {each.base_offset: each for each in islice(stored, chunk.batches)}
             self._bytes += chunk.size
-        # The index of this step's entry is not known yet. The next index will do, because it is above all
-        # earlier changes.
+        # The log index that this step will get is not known yet. The next index to be applied serves instead,
+        # because it is higher than the index of every earlier change.
         changed_at = journal.read_meta(reader).applied_index + 1
         new = replace(row, removed=removed_bits(row, offsets), changed_at=changed_at)
         if new.removed_count == row.count:

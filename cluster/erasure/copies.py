@@ -23,7 +23,7 @@ def is_copy_of_removed(r: Reader, record: Plain) -> bool:
             return True
         chunk = archive.chunk_at(r, topic.id, partition, offset)
         if chunk is not None and not chunk.removed:
-            continue  # The chunk's row answers the question without a download.
+            continue  # No record of this chunk was removed, so the original exists and needs no download.
         if not partitions.has_record(r, topic.id, partition, offset):
             return True
     return False

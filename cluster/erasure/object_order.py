@@ -22,8 +22,7 @@ class ObjectOrder:
     def __init__(self, number: int) -> None:
         self._number = number
         self._reached: dict[tuple[int, int], int] = {}
-        #: This maps each partition to the offsets from its first to its last chunk that could not be
-        #: searched.
+        #: For each partition, this is a range of offsets that spans all chunks that could not be searched.
         self._skipped: dict[tuple[int, int], range] = {}
 
     def upcoming(self, r: Reader) -> list[list[ChunkRow]]:

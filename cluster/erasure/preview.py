@@ -25,8 +25,8 @@ class Preview:
 
     def __init__(self, reader: Reader, erasure: erasures_pb2.Erasure, resume: bytes) -> None:
         self._erasure = erasure
-        #: An error has interrupted this search, which is kept because it may span more chunks than the cache
-        #: holds.
+        #: After an error, the interrupted search is kept here and resumed. A search that started over might
+        #: never end, because it can need more chunks than the cache holds.
         self._search: Search | None = None
         self.progress = first = first_progress(reader, erasure, journal.read_meta(reader).applied_index)
         if resume:

@@ -32,11 +32,12 @@ from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
 
 #: The work of one call of ``Search.advance``, counted in records. It takes a few milliseconds.
 SLICE_RECORDS = 4_000
-#: A batch or a partition costs as much as so many records, and so many bytes cost as much as one record.
+#: A batch or a partition counts as ``_ROW_COST`` records of work, and ``_BYTES_PER_RECORD`` bytes as one.
 _ROW_COST, _BYTES_PER_RECORD = 20, 512
-#: A chunk costs a download, so that a search of many small chunks still reports its progress often.
+#: Each chunk counts as this many records of work for its download, so that a search of many small chunks
+#: still reports its progress often.
 _CHUNK_COST = 2_000
-#: A step that has found nothing is proposed after so many slices, to store the progress.
+#: Even a step that has found nothing is proposed after this many slices, to store the progress.
 _SLICES_PER_STEP = 50
 
 
@@ -68,7 +69,7 @@ class Search:
         #: The partition and the key of each tombstone. A dictionary keeps their order.
         self._tombstones: dict[tuple[int, bytes], None] = {}
         self._slices = 0
-        #: The work that is left of the slice. A slice continues after an error.
+        #: The work that is left in the current slice. After an error, the slice resumes with this budget.
         self._budget = SLICE_RECORDS
 
     @classmethod
@@ -98,7 +99,8 @@ class Search:
         cursor = self.step.next
         if self.topic and not self.chunks:
             return True
-        # An archive is purged after the last removal and before the last step, so these must be two steps.
+        # Without an archive, the step that removes the last records can also end the pass. With an archive, a
+        # separate step must end the pass, because the archive is purged between the two steps.
         ends_with = self._progress.topic_ids[-1:] if archive.read_location(reader) is None else []
         for topic_id in (each for each in self._progress.topic_ids if each >= cursor.topic_id):
             if topic_id != cursor.topic_id:
@@ -112,7 +114,7 @@ class Search:
                 self._search_delayed if self._progress.pass_number == DELAYED_PASS else self._search_topic
             )
             if not search(reader, topic) or (self.topic and topic_id not in ends_with):
-                # Chunks are collected over several slices, because each step uploads an object.
+                # Keep collecting chunks over several slices, because each step costs the upload of an object.
                 collects = bool(self.chunks) and self._budget <= 0
                 self._slices, self._budget = self._slices + 1, SLICE_RECORDS
                 return (bool(self.topic) and not collects) or self._slices >= _SLICES_PER_STEP
@@ -229,5 +231,6 @@ class Search:
         record = column(batch, at)
         deletes = is_deletion(record.key, record.value, compacted=bool(topic.compact_after_ms))
         if deletes and tuple(record.headers) == ERASE_HEADERS:
-            return False  # Any other tombstone is replaced by one like this, which no route copies.
+            # Keep an erasure's own tombstone, which no route copies. It replaces all other tombstones.
+            return False
         return self._progress.pass_number == MAIN_PASS or is_copy_of_removed(reader, record)

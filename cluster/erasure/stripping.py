@@ -23,8 +23,8 @@ _INDEX = struct.Struct(">Q")
 _NOTHING = log_pb2.Op()
 #: These messages are kept, because compaction finds an entry's batches by them. They hold no text of users.
 _BATCH_MESSAGES = (log_pb2.AppendOp, log_pb2.BatchRewrite)
-#: The caller's name is kept too, so that an entry with only publishes stays unchanged and can repair any
-#: peer.
+#: The caller's name is kept too. So an entry that holds only publishes stays unchanged, and can still be used
+#: to repair any peer's copy.
 _PRINCIPAL = log_pb2.Op.DESCRIPTOR.fields_by_name["principal"].full_name
 
 

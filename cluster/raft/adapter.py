@@ -24,7 +24,8 @@ from holdfast.cluster.raft.settings import EngineSettings
 
 def bind(function: FunctionType, instance: object, names: Mapping[str, object]) -> Callable[..., Any]:
     """Bind ``function`` to ``instance``, with ``names`` overriding its globals."""
-    # Copy the code object, because the interpreter caches global lookups in it.
+    # Copy the code object, because the interpreter caches global lookups in it, and this copy of the function
+    # has other globals.
     code = function.__code__.replace()
     private = FunctionType(
         code,

@@ -47,7 +47,7 @@ class Applying(RaftParts):
 
         Their effects and the applied index are written in one transaction.
         """
-        # A leader may raise the commit index and step down in the same tick.
+        # Check followers too, because a leader can raise the commit index and step down in the same tick.
         if self._SyncObj__raftState == LEADER or self._SyncObj__raftCommitIndex > self._commit_floor:
             self._cap_commit()
         index = self._SyncObj__raftLastApplied
@@ -114,12 +114,12 @@ class Applying(RaftParts):
         if not self.roster.may_apply(present, former, index):
             return False
         if former is None or former.level != present.level:
-            # This makes the groups check their topics again, and store any state that level 1 kept only in
-            # memory.
+            # Report a change of topics at a new level. The groups then check their topics again, and store
+            # any state that level 1 kept only in memory.
             self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # The state machine must read the feature level again.
-        # Handshakes report the committed members and history, so the commit must survive a restart.
+        # Flush, because handshakes report the committed members and history, which a restart must not undo.
         self.journal.needs_commit = True
         return True
 
@@ -167,7 +167,7 @@ class Applying(RaftParts):
         self._SyncObj__raftCommitIndex = self.journal.getRaftCommitIndex()
         self._sweeping = True
         with self.store.read() as reader:
-            # Any partition may have changed.
+            # The snapshot may have changed any partition, so all of them count as touched.
             self.touched.update((topic, partition) for topic, partition, _ in scan_states(reader))
         if self.cures.fail_jumped_waiters:
             self.host.jumped(self.journal.applied_index)  # See fault 22 in cures.py.

@@ -68,8 +68,8 @@ from holdfast.cluster.raft.voting import Voting
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store
 
-#: These frames make the receiver step down if their term is higher. PySyncObj itself handles appends and vote
-#: requests, and queries must not disturb a leader.
+#: These frames make the receiver step down if their term is higher. Appends and vote requests are left out
+#: because PySyncObj handles them. Queries are left out because they must not depose a leader.
 _STEP_DOWN = frozenset({"append_reply", "vote_reply", "snapshot_reply", "join_reply"})
 
 
@@ -197,7 +197,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         self._SyncObj__raftLastApplied = self.journal.applied_index
         self.count_voters(self.roster.voters)
         transport.attach(self.greeting)
-        # An empty node dials every member too, because the others may still resolve its former address.
+        # A node with an empty store dials every member too. The others might not reach it, because their DNS
+        # caches can still hold its former address.
         if self.journal.configuration is not None or (self.rejoin.joining and roster.voters):
             transport.set_peers(self.roster.addresses())
         if self.roster.alone:
@@ -268,8 +269,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         if commands:
             self._on_append(follower, frame, now, commands)
         elif handler is None:
-            # A client of this peer waits until the peer has applied new entries, so the leader must stop
-            # batching them.
+            # This frame shows that a client of the peer is waiting for the peer to apply new entries. So the
+            # leader must stop holding entries back for batching.
             follower.unread = False
             self.host.receive(node_id, kind, frame, now)
         else:
@@ -293,8 +294,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         if follower is None:
             if self.greeting.is_stranger(event.node_id, event.hello):
                 self._drop(event.node_id, "stranger")
-                # Close the link, because a peer that becomes a member later is admitted only when it connects
-                # again.
+                # Close the link. If the peer becomes a member later, it needs a new handshake to be admitted.
                 self.transport.disconnect(event.node_id, "it is not a member of the cluster")
                 return
             follower = self.followers[event.node_id] = Follower(PeerNode(event.node_id))
@@ -351,7 +351,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """
         self.succession.hear(event.hello)
         if event.reason == OLD_COPY:
-            # Under a new name, the directory counts as a new voter, so its lost votes and acks do no harm.
+            # Rename the directory. It then counts as a new voter, so its lost votes and acks do no harm.
             self.directory.renew()
             self.rejoin.forget()
             self.commit_store()
@@ -372,7 +372,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """Run elections, then commit, apply, append and send entries."""
         self._commit_floor = self._SyncObj__raftCommitIndex
         if self.succession.tick(self.clock.monotonic()):
-            # In a new term a leader steps down, and a follower forgets its leader.
+            # This node has left its history. In a new term it stops leading, or forgets its leader.
             self._adopt_term(Follower(PeerNode(self.node_id)), self.term + 1)
             self.snapshots.stop_receiving()
         self.rejoin.tick(self.clock.monotonic())

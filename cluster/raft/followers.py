@@ -72,8 +72,7 @@ class Follower:
         self.standby = False
         #: The index of the configuration that removed the peer, until the peer has received it; otherwise 0.
         self.leaving_at = 0
-        #: If false, the peer's votes and acks do not count, because it is a voter whose data directory has
-        #: changed.
+        #: This is false for a voter whose data directory has changed. Its votes and acks then do not count.
         self.trusted = True
         self.connected = False
         self.connected_at = 0.0
@@ -81,7 +80,7 @@ class Follower:
         #: When the peer was last asked for a sign of life, and whether it has sent nothing since.
         self.asked_at = float("-inf")
         self.owes_answer = False
-        #: The time of the peer's last reply to this leader, or else the start of the link or of the term.
+        #: When the peer last replied to this leader. Before its first reply, when the link or the term began.
         self.silent_since = 0.0
         #: The peer's handshake on the current or the last link.
         self.hello = peer_pb2.Hello()
@@ -141,11 +140,11 @@ class Follower:
         self.unread = False
         #: The voters to which the peer had no link at its last ack.
         self.unlinked: tuple[str, ...] = ()
-        #: This is the newest entry that the peer confirmed before the entry was committed. The fastest voters
-        #: have the highest values.
+        #: The index of the newest entry that the peer confirmed before that entry was committed. The fastest
+        #: voters have the highest values.
         self.decisive_index = 0
-        #: These fields record the time, the last index and the appended bytes when the peer was last sent the
-        #: whole log.
+        #: The time, the log's last index and its appended bytes at the last moment when the peer had been
+        #: sent every entry.
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0

@@ -43,8 +43,8 @@ class Following(RaftParts):
             and not self.roster.votes
             and self.roster.configuration.is_standby(self.node_id)
         ):
-            # Store the commit index even when idle, because after a promotion only cuts up to that index stay
-            # valid.
+            # A standby stores its commit index even when idle. If the standby is promoted, only cuts up to
+            # the stored index stay valid.
             journal.flush_commit_index()
         verdict = examine(
             append, messages.entries_of(append, commands), journal, self._SyncObj__raftCommitIndex, self.cures
@@ -52,9 +52,9 @@ class Following(RaftParts):
         no_room = False
         if verdict.entries and verdict.success:
             size = ENTRY_OVERHEAD + sum(len(command.data) for command, _, _ in verdict.entries)
-            # Refusing an entry also blocks later deletions, which would free space. So a follower protects
-            # its reserve only if it has reported that it is full and the leader has a majority without this
-            # follower.
+            # A follower that refuses an entry also misses later deletions, which would free space. So it
+            # takes entries into its reserve, unless it has reported that it is full and the leader has a
+            # majority without it.
             needed = append.quorum_full or not self.storage_low
             no_room = size > self.disk_room if needed else self.no_room or size > self.room
             if not no_room:
@@ -80,7 +80,8 @@ class Following(RaftParts):
             },
         )
         if append.pause_ms:
-            # Extend both timers until the next append resets them. A broken link still ends the wait early.
+            # The leader has announced a pause, so extend both timers by it. The next append resets them, and
+            # a broken link still starts an election early.
             pause = min(append.pause_ms / 1000, self.settings.max_pause)
             self._SyncObj__raftElectionDeadline += pause
             self._leader_contact_at += pause

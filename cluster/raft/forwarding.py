@@ -34,8 +34,7 @@ class Forwarding:
         self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
-        #: This maps each leader that was sent forwarded operations to the last time at which no other leader
-        #: was known.
+        #: For each leader that was sent operations, this is the last time it was not known to be replaced.
         self._led_at: dict[str, float] = {}
         #: Nothing is sent to the leader before this monotonic time.
         self.blocked_until = 0.0
@@ -100,7 +99,7 @@ class Forwarding:
             reply.error.reason == NoLeaderError.reason
             and now < proposal.queued_at + self._settings.leader_wait
         ):
-            # The node no longer leads and did nothing, so the proposal waits here in its original order.
+            # The peer no longer leads and did nothing, so queue the proposal again in its original order.
             insort(self._queue.waiting, proposal, key=lambda each: each.queued_at)
             self.blocked_until = now + ASK_AGAIN
         else:

@@ -56,7 +56,7 @@ def examine(
     confirmed = prev + len(entries)
 
     if prev < base:
-        # Entries up to the base are committed, so every leader has the same ones.
+        # Skip the entries up to the base. They are committed, so every leader has the same ones.
         skip = base - prev
         if len(entries) < skip:
             return _heartbeat(journal, True, base, append.commit_index, base)
@@ -69,8 +69,8 @@ def examine(
     elif journal.term(prev) != prev_term:
         if prev <= commit_index:
             raise LogConflictError(f"the leader's entry {prev} is not the one committed here")
-        # The leader's next try starts before all entries of the conflicting term, but not before the commit
-        # index. So the logs match again after one round trip per term.
+        # Tell the leader to retry from before the conflicting term, but not from before the commit index.
+        # Finding the match then takes one round trip per term, not one per entry.
         hint = max(commit_index, journal.term_start(prev) - 1)
         return _heartbeat(journal, False, 0, commit_index, hint)
 
@@ -105,7 +105,7 @@ def examine(
 
 
 def _heartbeat(journal: StoreJournal, success: bool, match: int, commit: int, last: int) -> CheckedAppend:
-    # Build an append without entries, so that PySyncObj notes the leader and leaves the log alone.
+    # Build an append without entries, so that PySyncObj notes the leader without changing the log.
     return CheckedAppend(
         prev_index=journal.last_index,
         prev_term=journal.last_term,

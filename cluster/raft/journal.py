@@ -182,7 +182,7 @@ class StoreJournal:
         writer = self._store.writer()
         configuration.write_notes(writer, notes)
         mark_store(writer, self.configuration.level if self.configuration else FIRST)
-        # An older release must see the new format even if it cannot read the write-ahead log.
+        # Force an LMDB commit, so that an older release sees the new format without the write-ahead log.
         self.commit_owed = True
 
     def _take_terms(self, reader: Reader, runs: list[tuple[int, int]]) -> None:
@@ -213,8 +213,8 @@ class StoreJournal:
             if term != self._terms[-1]:
                 self._starts.append(index)
                 self._terms.append(term)
-            # Terms never decrease along the log, so bisection finds the end of each term, and a start need
-            # not read the whole log.
+            # Terms never decrease along the log, so bisection finds the end of each term. The broker then
+            # need not read the whole log when it starts.
             low, high = index, self.last_index
             while low < high:
                 middle = (low + high + 1) // 2
@@ -424,7 +424,7 @@ class StoreJournal:
     def last_stamp_us(self) -> int:
         """Return the time of the newest command, even if it was trimmed; 0 if none is known."""
         for command in self.last_commands(self.last_index - self._stamp.index):
-            # The state machine answers an entry without a readable stamp with an error.
+            # Skip an entry without a readable timestamp. The state machine reports the error for that entry.
             with suppress(StorageError):
                 return entry_time_us(command.data)
         return self._stamp.time_us
@@ -445,7 +445,7 @@ class StoreJournal:
 
     def index_behind(self, size: int) -> int:
         """Estimate the index at which the log's last ``size`` bytes begin; the base if unknown."""
-        # Entries from before the journal was loaded are not measured. They are the first to be trimmed.
+        # Entries from before the journal was loaded are not measured, so they are the first to be trimmed.
         wanted = self.appended_bytes - size
         if wanted <= 0:
             return self.base_index
@@ -469,7 +469,7 @@ class StoreJournal:
 
     def keep_stamp(self, entry: bytes) -> int:
         """Keep and return the time of the newest applied command; it is stored with the applied index."""
-        # The state machine answers an entry without a readable stamp with an error.
+        # Ignore an entry without a readable timestamp. The state machine reports the error for that entry.
         with suppress(StorageError):
             self._stamp = rows.Stamp(self.applied_index, entry_time_us(entry))
         return self._stamp.time_us

@@ -10,7 +10,7 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import StandbyLag
 
-#: Once there are this many samples of the log's size, the meter thins them out. Older samples get wider gaps.
+#: At this many samples of the log's size, the meter thins them out, with wider gaps between older samples.
 _MAX_MARKS = 4096
 _SHARE_OF_AGE = 0.02
 

@@ -26,7 +26,7 @@ class Leading(RaftParts):
             self._drop(follower.node_id, "earlier_term")  # See fault 10 in cures.py.
             return
         if follower.node not in self._SyncObj__raftNextIndex:
-            # A removed broker has reconnected, and answers an append from the time when it was a member.
+            # This is a removed broker's late reply to an append that it got while it was still a member.
             self._drop(follower.node_id, "stranger")
             return
         reply = frame.append_reply

@@ -7,7 +7,7 @@ from holdfast.cluster.ports import Clock
 #: While the log clock is ahead of the wall clock, it advances by only this many microseconds per second.
 _SLOWER_US = 900_000
 
-#: Clocks that differ by this many microseconds are not merely imprecise: one of them is wrong.
+#: A difference of this many microseconds between two clocks is too large for drift: one clock is wrong.
 LARGE_JUMP_US = 300_000_000
 
 

@@ -42,7 +42,7 @@ class Outbox:
                 self._held[before[0]] = None
             self._last_ack[node_id] = (len(self._held), match)
         else:
-            # Acks are never merged across another frame, which would change the order.
+            # A later ack must not replace an ack that precedes this frame, because that would reorder them.
             self._last_ack.pop(node_id, None)
         self._held.append((node_id, frame))
 

@@ -7,7 +7,7 @@ from statistics import median
 
 from holdfast.cluster.results import QueueTimes
 
-#: A minimum is remembered for one to two periods of this many seconds.
+#: ``Fastest`` remembers the shortest duration for between one and two periods of this many seconds.
 _REMEMBERED_S = 30.0
 
 
@@ -43,7 +43,8 @@ class QueueClock:
         self._entries = 0
         self._flush = Fastest()
         self._answer = Fastest()
-        #: The durations of the latest flushes. The initial zeros keep a slow start from raising the median.
+        #: The durations of the latest flushes. The initial zeros keep a few slow flushes at startup from
+        #: raising the median.
         self.flushes = deque([0.0] * 15, maxlen=15)
 
     def appended(self, waited_s: float) -> None:

@@ -52,7 +52,7 @@ logger = logging.getLogger(__name__)
 
 _HEAD = struct.Struct(">QQB")
 
-#: The maximum number of pending repairs. The scrub finds further damaged rows again later.
+#: The maximum number of pending repairs. Further damaged rows are ignored until the scrub finds them again.
 MAX_WANTED = 1024
 #: A node requests at most this many rows at once. The number is small because one row may hold a whole entry.
 _MAX_ASKED = 4
@@ -82,7 +82,7 @@ class _Wanted:
     next_at: float
     #: This node's applied index when it found the damage.
     found_at: int
-    #: If a peer had no index row with this key, this is the peer's applied index. Otherwise it is 0.
+    #: The applied index of a peer that had no index row with this key, or 0 if no peer has reported that.
     absent_at: int = 0
     #: This node cannot apply or ship the log without the row.
     needed: bool = False
@@ -202,8 +202,8 @@ class Repair:
             # If the row is readable now, the reporter saw a snapshot from before its repair.
             wanted = None if well else self._add(damage)
             if well and token is None:
-                # A search can also miss a row because a damaged key is out of order. Commit, so that the
-                # scrub can find that key.
+                # The row is readable, so the reporter's search may have been misled by another row, whose
+                # damaged key is out of order. Commit, so that the scrub can find that key.
                 core.commit_store()
                 core.store.commit()
             if needed and not well and not damage.is_repairable and core.leading and core.followers:
@@ -221,7 +221,8 @@ class Repair:
         if not self._wanted:
             return
         if core.leading and not self._led:
-            # A new leader gives each repair its full time again, because a failed repair can stop it.
+            # A new leader restarts the deadline of each repair, because a leader may have to exit when a
+            # repair fails.
             for wanted in self._wanted.values():
                 wanted.since, wanted.next_at, wanted.failed = now, now, False
         self._led = core.leading
@@ -390,7 +391,7 @@ class Repair:
             core.store.writer().put(Table.INDEX, key, reply.index_row)
             if core.store.writer().get(Table.INDEX, key) != reply.index_row:
                 raise StorageError(f"{_name(wanted)} cannot be read back; {START_OVER}")
-            # Until LMDB commits, a reader's scan still meets the damaged row.
+            # Force an LMDB commit, because until then a reader's scan still meets the damaged row.
             core.journal.needs_commit = core.journal.commit_owed = True
         else:
             command = Command(reply.kind, reply.command)
@@ -441,8 +442,8 @@ class Repair:
     def _suffices(self, index: int, command: Command) -> bool:
         """Tell whether a peer's entry is usable here, although a vacuum may have stripped it."""
         stripped, journal = stripped_at(*command), self._core.journal
-        # A stripped entry suffices only below the log's base, because later entries may be sent to followers,
-        # who need them whole.
+        # A stripped entry suffices only up to the log's base. Later entries may still be sent to followers,
+        # which need them whole.
         return not stripped or (index <= journal.base_index and stripped <= journal.applied_index)
 
     def _note_unvacuumed(self, index: int, command: Command, follower: Follower) -> None:

@@ -62,7 +62,7 @@ class Requests:
         self.storage_full = False
         #: The bytes that may be appended before the next check of free space.
         self.room = 1 << 62
-        #: Followers still accept entries that use this many bytes of the storage reserve.
+        #: Followers still accept entries after the leader has used this many bytes of its storage reserve.
         self.spare = 0
         #: The size of the largest operation refused for lack of space. It returns to 0 once that size fits.
         self.refused_bytes = 0
@@ -272,7 +272,7 @@ class Requests:
         if waiting is None:
             return
         if waiting.term != term:
-            # Another leader's entry is committed at this index, so ours never will be.
+            # Another leader's entry was committed at this index, so this node's entry can never be committed.
             for proposal in waiting.proposals:
                 if proposal is not None:
                     self._answers.fail(proposal, self._answers.no_leader())
@@ -328,7 +328,7 @@ class Requests:
 
     def caught_up(self, stamp_us: int) -> None:
         if not self._leading:
-            # Followers measure ages on the log's clock too.
+            # A follower keeps its log clock current too, because it measures ages with that clock.
             now = self._clock.monotonic()
             self._report_jump(self._clock.wall_us(), now)
             self.log_clock.met(stamp_us, now)

@@ -20,8 +20,8 @@ class EngineSettings:
     election_max: float = 0.8
     #: A node that started with an empty store queries its peers at this interval.
     join_query: float = 0.1
-    #: If a majority of the members have empty stores, a node waits this long for the others before it founds
-    #: a cluster.
+    #: If a majority of the members have empty stores, a node waits this long for the remaining members before
+    #: it founds a cluster.
     birth_wait: float = 1.0
     #: A leader that hears no majority for this long steps down. A peer that is silent for this long is down.
     leader_fallback: float = 1.2

@@ -79,8 +79,8 @@ class Shipper:
         if beat:
             self._absent = [f.node_id for f in self._roster.voters if not f.connected or core.is_silent(f)]
         since = self._commit_since
-        # With batching on, the pacer has already removed the followers that may wait, so the others get the
-        # commit index now.
+        # With batching on, the pacer decides which followers may wait. All other followers get the commit
+        # index at once.
         send_commit = self._pacer.enabled or (
             since is not None and now >= since + core.settings.commit_notice
         )

@@ -165,8 +165,7 @@ class Snapshots:
         self._retry_at: dict[str, float] = {}
         #: Followers whose transfer has stalled. They get no new snapshot before they answer again.
         self._silent: set[str] = set()
-        #: This maps each follower that has installed a snapshot, but still lacks the later log, to the
-        #: snapshot's size.
+        #: This maps each follower that is catching up after a snapshot to the size of that snapshot.
         self._catching_up: dict[str, int] = {}
 
     # -- leader's side -----------------------------------------------------------
@@ -206,8 +205,9 @@ class Snapshots:
                 core.store, follower, core.rng.getrandbits(62) | 1, now, settings.snapshot_chunk_bytes
             )
         if now - max(sending.progress_at, sending.checked_at) > settings.snapshot_retry:
-            # The chunks may only be late, and resending them would clog a slow link. A link keeps its order,
-            # so the chunks are lost only if the follower answers a later heartbeat round without them.
+            # Do not resend yet: the chunks may only be late, and resending would clog a slow link. Start a
+            # heartbeat round instead. A link keeps its order, so if the follower answers that round without
+            # having the chunks, they were lost.
             sending.check_round = sending.check_round or core.start_round()
             sending.checked_at = now
         sent = False
@@ -422,7 +422,7 @@ class Snapshots:
             self.stop_receiving()
             reply.refused = True
         except StorageError as error:
-            # Fault 4: the chunks arrived intact, so the snapshot itself is bad.
+            # Fault 4: the chunks arrived intact, so the snapshot itself is bad and must not be acknowledged.
             self.stop_receiving()
             if core.cures.halt_on_bad_snapshot:
                 raise

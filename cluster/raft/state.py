@@ -89,7 +89,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     apply_s: float
     #: The seconds that applying the last entry took.
     entry_apply_s: float
-    #: The commit index that a leader last reported, or 0. It may lie beyond the end of this node's log.
+    #: The commit index that a leader last reported, or 0. It can be higher than this node's last index.
     leader_commit: int = 0
     #: The voters that a leader last reported as out of its reach.
     leader_absent: tuple[str, ...] = ()

@@ -105,7 +105,7 @@ class Trimming:
         maximum = min(core.settings.keep_bytes_for_laggards + extra_bytes, core.spare_room)
         if not maximum or position < max(journal.base_index, journal.index_behind(maximum)):
             return journal.last_index
-        # After a crash, the standby may have forgotten that its last few entries were committed.
+        # Keep one more step, because after a crash the standby may have forgotten its latest commit index.
         return position - self._step
 
     def _laggard_limit(self, follower: Follower, applied: int) -> int:

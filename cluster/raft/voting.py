@@ -89,14 +89,14 @@ class Voting(RaftParts):
                 self.pre_vote.clear()
                 wait = 0.05 + 0.1 * self.rng.random()
                 self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, now + wait)
-            # Hold the reply: a founder may grant a pre-vote only once its status as a voter is durable.
+            # Hold the reply: a founder must not grant a pre-vote before its status as a voter is durable.
             self.outbox.hold(
                 follower.node_id,
                 self.envelope.vote_reply(current, for_term=request.term, granted=granted, pre_vote=True),
             )
             return
         if self.rejoin.joining:
-            return  # This node may have voted in that term before it lost its disk.
+            return  # Do not vote, because this node may have voted in that term before it lost its disk.
         if self.cures.leader_stickiness and not request.transfer and self._hears_leader(now):
             return
         if request.term < current or (
@@ -136,7 +136,7 @@ class Voting(RaftParts):
     def _on_vote_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         reply = frame.vote_reply
         if follower not in self.roster.voters or not follower.trusted:
-            # The peer is no voter in this configuration, or runs on another data directory than the voter.
+            # Ignore a peer that is not a voter, or that does not run on the voter's data directory.
             return
         if reply.pre_vote:
             if reply.granted and self._SyncObj__raftState != LEADER:
@@ -150,8 +150,8 @@ class Voting(RaftParts):
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
             return  # Each voter counts only once; see fault 11 in cures.py.
         self._votes.add((current, follower.node_id))
-        # Holdfast withholds a vote from PySyncObj only in a cluster of three voters. There any one peer's
-        # vote makes a majority, so a withheld vote never has to be passed on later.
+        # ``allow_election`` withholds a vote from PySyncObj only in a cluster of three voters. There the next
+        # peer's vote alone makes a majority, so the withheld vote never has to be passed on.
         if self.released_peers.allow_election({voter for _, voter in self._votes}):
             self._stock_receive(follower.node, {"type": "response_vote", "term": current})
 

@@ -26,7 +26,8 @@ from holdfast.v1 import log_pb2
 _LOOKED_AT, _COPIED, _BATCH, _KIB = 10, 40, 100, 5
 #: Reading one record of a joined small batch costs this many units of work.
 _JOINED = 16
-#: A route joins small batches up to this many records, in all of its partitions together.
+#: A route reads consecutive small batches as one joined batch. This limits the records in the joined batches
+#: of all its partitions together.
 _AHEAD = 512
 _MAX_STEP_RECORDS = 8_192
 _MAX_CACHED_RESULTS = 1_024
@@ -74,7 +75,7 @@ class Cursor:
         self.unstored_since = math.inf
         self._max_step_bytes = max_step_bytes
         self._topics = {topic.id: topic for topic in binding.sources}
-        #: This caches the condition's result for each combination of the header values that it names.
+        #: This caches the condition's result for each combination of values of the headers that it reads.
         self._results: dict[Hashable, bool] = {}
         self._evaluator = Evaluator()
         self.rewind()
@@ -115,8 +116,8 @@ class Cursor:
                     break
                 appended_at, key = self._heads[0]
                 row = self._head(reader, sources, key)
-                # If retention has removed the expected batch, the partition's next batch is newer and must
-                # wait for its turn.
+                # If retention has removed the expected batch, ``row`` is a newer one. A newer batch is not
+                # judged yet, but queued again below, so that the order of the log is kept.
                 if row is not None and row.is_hole:
                     if row.is_gap:
                         self.draft.counts.missed += row.next_offset - self._offset(key)
@@ -124,7 +125,7 @@ class Cursor:
                     budget.spend(_BATCH)
                 elif row is not None and row.appended_at == appended_at:
                     batch = sources.batch(reader, self._topics[key[0]].name, row, _AHEAD // len(self._heads))
-                    # Joined batches are read only up to the next batch of another partition.
+                    # To keep the log's order, read a joined batch only up to another partition's next batch.
                     last_entry = min([horizon, *[at - 1 for at, _ in self._heads[1:3]]])
                     stop = max(row.next_offset, batch.offset_after(last_entry))
                     self._judge(batch, key, stop, now_us, budget)
@@ -162,8 +163,8 @@ class Cursor:
 
     def _new_draft(self) -> None:
         target = self.binding.target
-        # A step must not exceed a small backlog limit by much. A waiting route sends one record to test for
-        # room.
+        # Keep steps small, so that one step cannot far exceed the target's backlog limit. A route that is
+        # waiting sends a single record, to test whether the target has room.
         limits = [limit.max_records // 4 for limit in from_stored(target.backlog) if limit.max_records]
         max_records = 1 if self.waiting_reason else min([_MAX_STEP_RECORDS, *limits])
         self.draft = Draft(self.rule, target, self.binding.dead, max_records, self._max_step_bytes)
@@ -185,7 +186,7 @@ class Cursor:
         if isinstance(found, int) and found > offset:
             self.draft.counts.missed += found - offset
             self.draft.move(key, found)
-            # The count of missed records must be stored even while the target accepts no copies.
+            # End a waiting route's step, so that the count is stored even while the target refuses copies.
             self.draft.is_full |= bool(self.waiting_reason)
             found = sources.head(reader, key, found)
         return None if isinstance(found, int) else found
@@ -240,7 +241,8 @@ class Cursor:
         if condition is None or condition.variables != {"headers"} or condition.header_names is None:
             return None
         if not all(batch.columns.values):
-            return None  # A deletion can get another result than a record with the same headers.
+            # Do not cache: a deletion and a record with the same headers can get different results.
+            return None
         if len(self._results) > _MAX_CACHED_RESULTS:
             self._results.clear()
         return batch.header_values(condition.header_names)

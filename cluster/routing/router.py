@@ -24,12 +24,12 @@ MAX_STEP_BYTES = 4 << 20
 #: A round ends when each route has had this many turns, or when all drafts together reach the limit in bytes.
 _ROUND_TURNS = 48
 _ROUND_BYTES = 32 << 20
-#: A step that appends nothing is delayed by the first value, plus the second value for each route.
+#: A step that appends nothing is delayed by ``_QUIET_S`` seconds, plus ``_QUIET_PER_ROUTE_S`` for each route.
 _QUIET_S, _QUIET_PER_ROUTE_S = 0.1, 0.002
 #: After a round with this much work, the router pauses so that records accumulate. Many small steps would
 #: slow down publishing.
 _BUSY_WORK, _GATHER_S = TURN_WORK, 0.05
-#: A waiting route retries after this many seconds, unless the refusal names another delay.
+#: After the target refuses a step, the route retries after this many seconds, unless the error names a delay.
 _RETRY_S = 1.0
 _CONFLICT_RETRY_S = 0.01
 #: These refusals mean that the route or a topic has changed since the step was planned.

@@ -101,8 +101,8 @@ class Rule:
         matches = judge_deletion(filter(None, [self.condition]), deletion, evaluator)
         if self._has_compacted_target:
             return matches is not False
-        # In a target that is not compacted, a deletion has no effect. So failing to copy the deletion is no
-        # error.
+        # A deletion has no effect in a target that is not compacted. So if its key cannot be computed, skip
+        # the deletion without an error.
         try:
             self._key_of(deletion, evaluator)
         except EvaluationError:
@@ -137,7 +137,7 @@ class Rule:
         if not record.headers:
             return False
         if not redrives.is_repeated_as_letter(topic, record.headers, self._definition.topics, self.reads):
-            # Release 0.4 addressed copies to routes too.
+            # A redriven copy is skipped unless it is addressed to this route, as release 0.4 could do.
             return not redrives.is_for(self.group, topic, record.headers, compacted=compacted)
         letter, partition = record_format.read(record), evaluator.partition
         evaluator.partition = partition, "original"  # The evaluator must not reuse the letter's result.
@@ -145,8 +145,9 @@ class Rule:
             original = self._selects(letter.death.topic, letter.record, evaluator)
         finally:
             evaluator.partition = partition
-        # If the condition selects the dead letter but not its original, the route is meant for dead letters.
-        # If the condition fails on both, the route reports only the original.
+        # Skip the dead letter if the condition selects its original. If the condition selects only the dead
+        # letter, the route is meant for dead letters and copies it. If the condition raises an error on both,
+        # skip the dead letter, so that only the original is reported.
         return not self._selects(topic, record, evaluator) if original is None else original
 
     def _selects(self, topic: str, record: Plain, evaluator: Evaluator) -> bool | None:

@@ -46,7 +46,7 @@ class SourceBatch:
         self.columns = decode_batch(stored.data)
         self.size = self.columns.size + _RECORD_OVERHEAD * row.count
         self.size += BATCH_OVERHEAD + _ROW_OVERHEAD * len(stored.joined)
-        #: The indexes of the redriven copies whose originals compaction may have removed.
+        #: The positions, in this batch, of redriven copies whose originals may have been compacted away.
         self.compacted: set[int] = set()
         self._subjects: list[Subject | None] = [None] * row.count
         self._header_values: dict[frozenset[str], Sequence[Hashable]] = {}

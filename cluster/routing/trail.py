@@ -59,7 +59,8 @@ class RouteTrail:
             self.answer.detail = "retention, compaction or an erase has removed the record"
             self._search(target, None)
         elif record.append_time_us <= route.row.defined_at_us:
-            # An earlier version may have judged the record, or the route may have started behind it.
+            # The record is older than the route's definition. So an earlier version of the route may have
+            # judged it, or the route may have started after it.
             self._predict(record, target, dead, evaluator)
             if self.answer.stage == groups_pb2.ROUTE_STAGE_NOT_FOUND:
                 self.answer.detail = "the record may lie before the route's start or its last change"
@@ -100,7 +101,7 @@ class RouteTrail:
         else:
             self.answer.detail = f"it matches; retention of {target.name} may have removed the copy"
             self._search(target, copy)
-            # The target may have had another schema, or none, when the route judged the record.
+            # A violation is only a hint, because the schema may have changed since the record was routed.
             if self._schema and (refusal := self._schema.refusal(copy.key, copy.value, evaluator.spend)):
                 self.answer.detail = cut(f"it matches, but at present {refusal}")
             for topic in dead:

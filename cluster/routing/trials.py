@@ -92,7 +92,8 @@ class Trial:
         self._unjudged: deque[tuple[Plain, int, int]] = deque()
         self._errors: set[str] = set()
         self._decoded: tuple[IndexRow, DecodedBatch] | None = None
-        #: For each partition: the negated append time of its last untried record, and that record's end.
+        #: This heap has one item for each partition: the negated append time of its last unread record, the
+        #: partition's number, and the offset after that record.
         self._ends = [
             (-state.last_append_us, number, state.next_offset)
             for _, number, state in partitions.scan_states(reader, topic.id)

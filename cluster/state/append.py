@@ -116,7 +116,7 @@ def store_append(
         touch(key)
         context.stored += 1
         context.stored_weight += length + BATCH_OVERHEAD
-        # This can be later than the entry's time, because append times never go back.
+        # This time can be later than the entry's time, because a partition's append times never go back.
         stored_us = after.last_append_us
         if producer_id:
             row = advance(producer, epoch, batch.base_sequence, count, base_offset, stored_us)

@@ -12,7 +12,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import topics_pb2
 
 _LONGEST_LAG_MS = 31 * 86_400_000
-#: No cluster can hold this many records, and a float still represents the number exactly.
+#: The highest allowed limit. No cluster can hold this many records, and a float represents it exactly.
 _MOST_RECORDS = 1 << 53
 _FIELD = "limits.backlog"
 

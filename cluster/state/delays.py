@@ -67,7 +67,7 @@ def store_delays(
         if place is not None:
             edit.remove(change.topic_id, change.name, place)
         if change.due_us:
-            # The row gets a copy: a reference would keep the whole log entry for as long as the record waits.
+            # Copy the record into the row. A reference would keep the whole log entry until the due time.
             record = bytes(context.entry[start : start + change.length])
             edit.add(change.topic_id, change.name, change.due_us, record)
             start += change.length

@@ -119,8 +119,8 @@ def erase_step(
 
 def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgress) -> None:
     if progress.found_in_pass:
-        # Refuse copies that are already planned. They may hold erased records, and would be appended beyond
-        # the range that the next pass searches.
+        # Refuse the copies that routes and groups have already planned. They may hold erased records, and
+        # would be appended beyond the range that the next pass searches.
         erasures.note_erased(context.w, context.index)
         _fence_routes(context, progress)
     if is_last_pass(progress):
@@ -129,8 +129,8 @@ def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgr
         return
     if progress.pass_number == MAIN_PASS:
         progress.after_index = progress.until_index
-    # The next pass searches up to this entry. That covers copies, and delayed records that were delivered
-    # before the search reached them.
+    # The next pass searches up to this entry. So it finds new copies, and also delayed records that were
+    # delivered before the search reached them.
     progress.until_index = context.index
     progress.pass_number += 1
     progress.found_in_pass = False

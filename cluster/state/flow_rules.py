@@ -260,7 +260,7 @@ class FlowEdit:
     def _chunk(self, chunk: int) -> int:
         value = self._chunks.get(chunk)
         if value is None:
-            # If nothing is settled above the floor, all stored bits are obsolete.
+            # If nothing is settled above the floor, any stored bits are obsolete, so they are not read.
             value = acks.read(self._context.w, self.key, chunk) if self.row.settled_above else 0
             self._chunks[chunk] = value
         return value

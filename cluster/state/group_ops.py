@@ -140,7 +140,8 @@ def _forget_flows(w: Writer, group: str, step: int) -> bool:
     left = step
     held = list(islice(flows.scan(w, group), step))
     for topic_id, partition, _ in held:
-        if topics.read(w, topic_id) is not None:  # No member relies on the counts of a deleted topic.
+        # A deleted topic's flow need not be cleared first, because no member relies on its counts.
+        if topics.read(w, topic_id) is not None:
             left -= clear_flow(w, group, topic_id, partition, left)
             if left <= 0:
                 return False
@@ -179,7 +180,8 @@ def _check_change(
     if op.create_only:
         error = group_definition.difference(wanted, has)
     elif about.implicit and not flow_keys.holds(context.w, Table.MEMBERS, flow_keys.group_prefix(op.group)):
-        error = None  # Nobody relies on an implicit definition while the group has no members.
+        # Any change is allowed, because nobody relies on an implicit definition without members.
+        error = None
     else:
         error = group_definition.fixed_conflict(wanted, has)
     if error is not None:

@@ -160,7 +160,8 @@ def _later(level: int) -> _Later:
     of_op = tuple(field.name for field in root.fields if field.full_name in fields)
     holders = frozenset(
         message.full_name
-        for message in messages_below(root, fields)  # An operation of a later level is cleared as a whole.
+        # Skip operations of later levels, because they are cleared as a whole.
+        for message in messages_below(root, fields)
         if message is not root
         and any(field.full_name in fields for below in messages_below(message) for field in below.fields)
     )

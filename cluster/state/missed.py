@@ -97,8 +97,8 @@ def note_deletion(context: EntryContext, topic: TopicRow) -> None:
         cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
     if context.level >= DELETED_NAMES.level:
         records = sum(state.next_offset for _, _, state in partitions.scan_states(context.w, topic.id))
-        # Also note an empty topic if an earlier topic of this name has left a row, which must count towards
-        # the limit on such rows.
+        # Note an empty topic too if an earlier topic of this name has left a row. The name is now unused
+        # again, so that row counts towards the limit on the rows of unused names.
         if records or any(topics.deleted(context.w, topic.name)):
             topics.note_deleted(context.w, topic.name, context.index, records)
 
@@ -138,7 +138,7 @@ def count_gap(context: EntryContext, group: str, topic: TopicRow, count: int) ->
     """Count as missed the offsets of a gap in the archive that a group has just passed."""
     if (row := _visible_group(context.w, group)) is not None:
         _add(context.w, group, row, count, topic.name, context.time_us)
-        # The coordinator warns the members when it reads the group's row again.
+        # Make the coordinator read the group's row again, so that it warns the members of the missed records.
         context.groups_changed.add(group)
 
 

@@ -100,7 +100,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "delete_topic": Operation(delete_topic, touches=Touches.TOPICS | Touches.PARTITIONS | Touches.PRODUCERS),
     "set_schema": Operation(set_schema, since.SCHEMAS, Touches.TOPICS),
     "delete_schema": Operation(delete_schema, since.SCHEMAS, Touches.TOPICS),
-    # A trim may be a step of a topic's deletion, which removes its producers.
+    # A trim touches producers too, because it can be a step of a topic's deletion, which removes them.
     "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
     "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),
     "expire_marks": Operation(expire_marks),
@@ -133,7 +133,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "cancel_replay": Operation(cancel_replay, since.REPLAYS),
     "report_damage": Operation(report_damage, since.LOSSES),
     "forget_chunks": Operation(forget_chunks, since.LOSSES),
-    # These two operations must wake the jobs of every broker, so they claim to change topics.
+    # These two operations declare a change of topics only because that wakes the jobs of every broker.
     "set_archive": Operation(archive_ops.set_archive, since.ARCHIVE, Touches.TOPICS),
     "check_archive": Operation(archive_ops.check_archive, since.ARCHIVE, Touches.TOPICS),
     "open_object": Operation(archive_ops.open_object, since.ARCHIVE),

@@ -124,8 +124,8 @@ def _before_by_size(r: Reader, topic: TopicRow, partition: int, state: Partition
         return 0
     before, keeps_newest = 0, applied_level(r) >= NEWEST_BATCH.level
     for row in islice(partitions.index_scan(r, topic.id, partition, state.start_offset), step):
-        # Retention drops a chunk only once the whole chunk exceeds the limit, so that archiving never
-        # shortens a topic's history.
+        # Drop an archived chunk only if the partition exceeds its limit by the whole chunk. Otherwise a topic
+        # would keep fewer records with an archive than without one.
         if excess <= 0 or (row.chunk is not None and excess < row.length):
             break
         if keeps_newest and row.length >= topic.retention_bytes + excess:

@@ -8,7 +8,8 @@ from holdfast.storage import groups, partitions, retries, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 
-#: The maximum number of rows examined for one page. A page of only parked records may therefore be short.
+#: The maximum number of rows examined for one page. A page that is filtered to parked records can therefore
+#: be short.
 MAX_ROWS = 10_000
 
 #: This holds a topic id, a partition and an offset.

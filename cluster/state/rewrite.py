@@ -23,8 +23,8 @@ from holdfast.storage.partitions import PartitionState
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: A partition stores at most this many times of tombstones. Beyond that, some tombstones expire a little
-#: late.
+#: A partition stores at most this many timestamps for the expiry of its tombstones. Beyond that, some
+#: tombstones expire a little late.
 _MAX_TOMBSTONE_TIMES = 64
 
 
@@ -136,8 +136,8 @@ def compacted(context: EntryContext, op: log_pb2.CompactedOp) -> log_pb2.OpResul
     if op.has_tombstones and op.clean_below > before.clean_below:
         tombstones.append(Tombstones(op.clean_below, context.time_us))
     if len(tombstones) > _MAX_TOMBSTONE_TIMES:
-        # If a time is dropped, its tombstones expire with the next ones. Drop the time for which that delay
-        # is shortest.
+        # Drop one timestamp, whose tombstones then expire with the next timestamp. Choose the one that causes
+        # the shortest delay.
         del tombstones[min(range(len(tombstones) - 1), key=lambda at: _span_us(tombstones, at))]
     progress = Progress(max(before.clean_below, op.clean_below), tuple(tombstones))
     compactions.write(w, topic.id, op.partition, progress)

@@ -62,7 +62,7 @@ def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult
     sources = route.sources(topics.scan(w))
     added = [topic for topic in sources if old is None or not old.reads(topic.name)]
     _check_capacity(context, old is None, len(added))
-    # A change of a route ignores the start position, so new sources begin at their ends.
+    # The start position applies only to a new route. Sources added to an existing route begin at their ends.
     start = op if old is None else log_pb2.SetRouteOp()
     chosen = {(each.topic_id, each.partition): each.offset for each in start.starts}
     for topic in added:

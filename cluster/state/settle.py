@@ -72,7 +72,7 @@ def settle(
             _note_lost(context, edit, wanted)
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
         if edit is not None and context.level >= OPERATOR_ACTIONS.level:
-            # The coordinator may not know yet that an operator has settled a record.
+            # Report which records are settled, because the coordinator may not know what an operator did.
             for retry in result.settle.flows[-1].retries:
                 retry.settled = edit.is_settled(retry.offset)
     store_tallies(context, op, counts)
@@ -282,7 +282,7 @@ def _check_destination(context: EntryContext, append: log_pb2.AppendOp, definiti
         )
     if append.topic_id != topic.id:
         raise _stale(f"the dead-letter topic is {name!r}, which is another one")
-    # Deduplication by producer or key could skip a dead letter although its record gets settled.
+    # Refuse both, because deduplication could drop a dead letter while its record still gets settled.
     if append.producer_id or any(batch.marks for batch in append.batches):
         raise InvalidArgumentError(
             "dead letters have neither a producer nor idempotency keys", metadata={"field": "dead"}

@@ -229,7 +229,8 @@ def _store(
                 group=edit.group, topic_id=edit.topic.id, partition=edit.partition, floor=edit.floor
             )
         if op.unleased and _is_defined(context, edit.group):
-            # A group without a definition has no leases, so it needs no reload.
+            # The coordinator must reload the group, because it may have leased these records. A group without
+            # a definition has no leases.
             context.groups_changed.add(edit.group)
     store_delays(context, op.delays, delayed_start, result.transact)
     for each in op.routed:

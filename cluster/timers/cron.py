@@ -50,7 +50,7 @@ def _candidates(expression: str, zone: ZoneInfo, after: int) -> Iterator[int]:
     # As in Debian's cron, a fixed time of day fires once, even if daylight saving time skips or repeats it.
     fixed = not any(field.startswith("*") for field in expression.split()[:2])
     start = _local(after, zone)
-    # If the clock is about to go back, local times before the start will occur again.
+    # If the clock is about to go back, earlier local times will occur again, so the search starts earlier.
     start -= timedelta(seconds=_moments(start, zone)[-1] - after)
     repeats: deque[int] = deque()
     for local in CronSim(expression, start):
@@ -71,7 +71,7 @@ def _moments(local: datetime, zone: ZoneInfo) -> list[int]:
     """Return the moments at which the zone's clocks show a time: none, one or two."""
     first = int(local.replace(tzinfo=zone, fold=0).timestamp())
     second = int(local.replace(tzinfo=zone, fold=1).timestamp())
-    # For a skipped time, the two folds are in reverse order (PEP 495).
+    # For a time that the clock skips, the two folds are in reverse order (PEP 495), and no moment exists.
     return sorted({first, second}) if first <= second else []
 
 

@@ -75,8 +75,7 @@ class TimerPlanner:
 
     def plan(self, r: Reader, now_us: int) -> list[Step]:
         """Return steps for the timers that are due. Wait for their results before the next plan."""
-        # Topics wait only briefly, so drop any wait that ends far ahead: it was set before the clock went
-        # back.
+        # A real wait is brief. Drop any wait that ends far ahead: it was set before the clock went back.
         self._held = {key: at for key, at in self._held.items() if now_us < at <= now_us + 60 * SECOND_US}
         ready = [topic_id for topic_id, due_us in self._due_times(r).items() if due_us <= now_us]
         steps: list[Step] = []
@@ -121,7 +120,7 @@ class TimerPlanner:
         return encode_op(op, batches)
 
     def _due_times(self, r: Reader) -> dict[int, int]:
-        # The records of a deleted topic are dropped at once, so that they do not count against the limits.
+        # A deleted topic's records count as due, so that they are dropped and do not use up the limits.
         return {
             topic_id: max(due_us if topics.read(r, topic_id) else 0, self._held.get(topic_id, 0))
             for topic_id, due_us in earliest_timers(r).items()
@@ -157,7 +156,7 @@ def _add_ticks(r: Reader, step: Step, now_us: int) -> None:
         try:
             due = due_ticks(row.schedule, next_us, now_us)
         except InvalidArgumentError as error:
-            # The broker that accepted the schedule may know newer time zones than this one.
+            # The broker that accepted the schedule may know a time zone that this broker lacks.
             step.problem = f"schedule {name!r} cannot fire: {error.message}"
             continue
         record = row.schedule.record
@@ -167,7 +166,7 @@ def _add_ticks(r: Reader, step: Step, now_us: int) -> None:
             if step.full and tick.last_us:
                 tick.next_us = at_us
                 break
-            # A new definition may begin with a tick that the old one has just fired.
+            # Skip a tick that has already fired, as can happen after the schedule's definition was replaced.
             if at_us > row.last_us:
                 step.add(at_us, record)
                 tick.last_us = at_us

@@ -23,7 +23,7 @@ MAX_DELAY_US = 3_653 * 86_400 * SECOND_US
 MAX_MISSED = 1_000
 #: With ``missed="skip"``, a tick that is this late does not fire.
 SKIP_AFTER_US = 60 * SECOND_US
-#: New rules of a time zone are expected to move a tick by this much at most.
+#: A change to a time zone's rules is expected to move a tick by at most this much.
 _MAX_SHIFT_US = 3 * 3_600 * SECOND_US
 _CRON_FIELDS = 5
 _MAX_CRON_LENGTH = 512

@@ -87,8 +87,8 @@ class AutomaticChanges:
         if old.level < highest and not blocked and (self._has_waited() or self._is_new(highest)):
             wanted = self._in_reach(self.raised(old))
         if wanted is None and old.level > FIRST:
-            # Try a change of members instead, because a voter that has lost its data may be keeping the level
-            # from rising.
+            # If the level does not rise now, try a change of members. A voter that has lost its data may be
+            # what blocks the new level.
             wanted = self._in_reach(self._next_step(old, now))
         if wanted is None:
             return
@@ -164,7 +164,7 @@ class AutomaticChanges:
             elif max(follower.hello.max_level, FIRST) < wanted:
                 yield member.node_id, "runs an older release"
             elif follower.joining and core.leading:
-                # Only the leader learns promptly that a member has finished joining.
+                # Only the leader checks this, because followers learn late that a member has joined.
                 yield member.node_id, "has lost its data and does not vote yet"
 
     def _is_new(self, wanted: int) -> bool:
@@ -181,9 +181,9 @@ class AutomaticChanges:
         """Return when the waiting time began, by the wall clock as it is set now."""
         clock = self._core.clock
         latest = clock.wall_us() - int((clock.monotonic() - self._able_known_at) * 1_000_000)
-        # The stored time may come from a clock that was ahead, so it is capped. It is not overwritten,
-        # because the clock may instead be behind now, and correcting the clock would then shorten the time
-        # for a rollback.
+        # Cap the stored time, because the clock may have been ahead when it was stored. Do not overwrite the
+        # stored time, because the clock may instead be behind now. Correcting that clock would then shorten
+        # the time in which a rollback is possible.
         return latest if self._able_since_us - latest > _SET_BACK_US else self._able_since_us
 
     def _note_ability(self, blocked: list[tuple[str, str]]) -> None:
@@ -236,7 +236,8 @@ class AutomaticChanges:
                         member,
                         directory=follower.hello.directory,
                         votes=False,
-                        # A former voter "replaces" itself to get its vote back. A learner stays a learner.
+                        # A former voter is marked as its own replacement, so that it gets its vote back. A
+                        # learner stays a learner.
                         replaces=member.replaces or (member.node_id if member.votes else ""),
                     )
                 )
@@ -273,16 +274,16 @@ class AutomaticChanges:
             and follower.connected
             and not follower.probing
             and follower.hello.directory == member.directory
-            # A learner refuses to vote while its log still lists its lost directory, so it must have the
-            # newest configuration.
+            # The learner must have the newest configuration. While its log still lists its lost directory, it
+            # would refuse to vote.
             and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
             and follower.catch_up.round_time(core.clock.monotonic()) < core.settings.election_max
         )
 
     def _with_addresses(self, old: Configuration) -> Configuration | None:
         if self._roster.located != old:
-            # Change all addresses in one entry, because a log that still had some old addresses would not
-            # count as moved.
+            # Change all addresses in one entry. With only some of them changed, ``Moves.locate`` would no
+            # longer recognise that the cluster has moved.
             return self._roster.located
         for member in old.members:
             if member.node_id == self._core.node_id:

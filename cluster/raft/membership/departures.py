@@ -37,8 +37,8 @@ class Departures:
             return self._is_undecided(follower.leaving_at)
         if self._core.commit_index >= self._core.journal.configuration_index:
             return False
-        # If the configuration names another data directory for the broker, the broker's present directory
-        # counts as removed.
+        # If the configuration names another data directory for this broker, the directory that the broker
+        # runs on counts as removed.
         if follower.member.directory != follower.hello.directory:
             return True
         roster = self._roster
@@ -61,10 +61,9 @@ class Departures:
         core = self._core
         if peer.leaving_at:
             needs_snapshot = core.leading and core.next_index(peer) <= core.journal.base_index
-            # A snapshot would replace the entry that removes the broker, so the broker would never apply that
-            # entry.
+            # A snapshot that covers the removal replaces that entry, so the broker would never apply it.
             return needs_snapshot and peer.leaving_at <= snapshot_index(peer)
-        # This node did not see the broker as a member, because the link began after the removal was appended.
+        # The peer connected after its removal was appended, so this node never tracked it as a member.
         waits = core.leading and self._is_undecided(core.journal.configuration_index)
         return not waits and self._greeting.was_removed(peer.hello)
 

@@ -20,8 +20,8 @@ from holdfast.v1 import peer_pb2
 
 #: The peer's release does not know the rules of this log.
 OLD_RELEASE = "OLD_RELEASE"
-#: The peer's log comes from another founding, restore or recovery, so the same index means another entry
-#: there.
+#: The peer's log comes from another founding, restore or recovery, so the two logs have different entries at
+#: the same index.
 OTHER_HISTORY = "OTHER_HISTORY"
 #: One of the two brokers belongs to a history that a promotion has ended.
 FENCED = "FENCED"
@@ -168,8 +168,8 @@ class Greeting:
         known_run = self._boots.get(hello.node_id)
         if hello.starts == seen.starts and known_run not in (None, boot_id):
             return True
-        # Within one term, a follower never loses entries that it has confirmed. In a later term, a leader
-        # that this node has not heard of may have replaced them.
+        # A follower that lacks entries that it confirmed in this term must be an old copy. This holds only
+        # within the term, because a later leader, unknown to this node, may have replaced those entries.
         core = self._core
         follower = core.followers.get(hello.node_id)
         return (

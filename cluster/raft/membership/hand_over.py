@@ -18,7 +18,7 @@ from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 
-#: A leader that stops gives its preferred successor this share of an attempt to get the whole log.
+#: A stopping leader waits for this fraction of an attempt for its preferred successor to get the whole log.
 _HEAD_START = 0.25
 
 
@@ -32,7 +32,7 @@ class _Request(NamedTuple):
 class _Attempt(NamedTuple):
     term: int
     holds_until: float
-    #: This voter was told to start an election. The value is None while the successor catches up.
+    #: The voter that was told to start an election, or None while the successor is still catching up.
     successor_id: str | None = None
 
 
@@ -53,7 +53,7 @@ class HandOver:
         #: The request that ``tick`` has last seen, and the number of attempts that began for it.
         self._served, self._attempts = self._request, 0
         self._aborted: _Request | None = None
-        #: This node stops as soon as it has a successor.
+        #: If true, this node is shutting down, and stops as soon as it has a successor.
         self.is_stopping = False
 
     def ask(self, node_id: str, deadline: float) -> None:
@@ -93,7 +93,7 @@ class HandOver:
             return
         if request is not self._served:
             self._served, self._attempts = request, 0
-        # Between two attempts at the same transfer, the leader appends for a while.
+        # An attempt holds back appends, so pause between attempts at one transfer to let them through.
         pause = core.settings.election_max if request.node_id == self._attempted_for else 0.0
         is_first = attempt.term != core.term
         if is_first or now >= attempt.holds_until + pause:

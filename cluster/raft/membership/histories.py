@@ -74,9 +74,9 @@ class Histories:
         log = self._core.journal
         if self.shown and hello.history:
             return self.shown != hello.history
-        # A log at feature level 1 has no history id. If that log is committed up to the index of the other
-        # log's configuration, the histories differ, because one history would have that configuration in both
-        # logs.
+        # One of the logs has no history id, as at feature level 1. In a shared history, that log would
+        # contain the other log's configuration. So the histories differ if the log without an id is committed
+        # up to that configuration's index.
         if log.history:
             return hello.commit_index >= log.configuration_index
         return bool(hello.history) and 0 < hello.configuration_index <= self.commit_without_id
@@ -126,7 +126,8 @@ class Histories:
         """Tell whether this node may follow a leader whose handshake has no history id."""
         if leader.member is not None and leader.member.directory == leader.hello.directory:
             return True
-        # The leader knows the id only once the first configuration is committed, which may need this voter.
+        # The leader learns the id only when the first configuration is committed, and that commit may need
+        # this voter's ack. So a voter follows the leader until its own log has an id.
         return not self._core.journal.history and self._roster.votes
 
     def _note_source(self, history: bytes) -> None:
@@ -158,8 +159,8 @@ class Histories:
         if shown == self._checked_with:
             return
         self._checked_with = shown
-        # Store the id now. If this directory turns out to be an older copy, it gets a name that no
-        # configuration lists, and the id could then no longer be derived from the log.
+        # Store the id now, because it might not be derivable from the log later. That happens if this
+        # directory turns out to be an old copy, and is renamed to a name that no configuration lists.
         self._note_source(shown)
         for peer in core.followers.values():
             if peer.connected and self.differs(peer.hello):

@@ -18,8 +18,8 @@ from holdfast.v1 import peer_pb2
 _ANSWER_WITHIN = 5.0
 #: A running broker reconnects within this many seconds after its link broke, or after this node started.
 _RECONNECT_WITHIN = 3.0
-#: A copied broker is reported for this many seconds after its last handshake. Released brokers dial every 4
-#: to 7 s.
+#: A copied broker is reported for this many seconds after its last handshake. That outlasts the 4 to 7 s
+#: after which released brokers dial again.
 _REPORT_FOR = 15.0
 
 
@@ -69,7 +69,8 @@ class Newcomers:
         """Tell whether a connected peer is still alive. A frozen process, or a proxy, keeps links open."""
         core = self._core
         if not holder.owes_answer:
-            # Only an answer that came after an earlier handshake proves that two processes run at once.
+            # Report a copy only if the peer has answered a query since the newcomer's earlier handshake. That
+            # proves that two processes run at once.
             if now - holder.asked_at < _REPORT_FOR:
                 self._copies = {**self._copies, holder.node_id: (hello.peer_address, now)}
                 if core.emit is not None:
@@ -87,5 +88,5 @@ class Newcomers:
         named = self._roster.moves.named.get(holder.node_id, holder.member)
         if hello.peer_address in ("", holder.hello.peer_address, holder.member.peer, named.peer):
             return False
-        # If the peer still counts as connected, its link has broken within this turn.
+        # A peer that still counts as connected here has lost its link within this turn, so it may return too.
         return holder.connected or now - max(holder.disconnected_at, self._started_at) < _RECONNECT_WITHIN

@@ -205,8 +205,8 @@ class Rejoin:
         if configuration is None:
             return False
         own = configuration.member(core.node_id)
-        # A leader of release 0.3 may promote a learner before the learner's log lists it, and then needs the
-        # learner's vote.
+        # A learner that its own log does not list yet counts as known too. A leader of release 0.3 can make
+        # such a learner a voter, and then needs its vote.
         return own is None or own.directory == core.directory.name
 
     def forget(self) -> None:
@@ -255,7 +255,7 @@ class Rejoin:
             return
         if self.uncounted and self._knows_all_terms():
             self.uncounted = False
-            # This node may have voted in this term before it lost its disk.
+            # Grant no vote in this term, because this node may have voted in it before it lost its disk.
             core.block_vote()
             if core.emit is not None:
                 core.emit(events.JoiningCounts(core.term))

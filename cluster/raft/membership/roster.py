@@ -48,8 +48,8 @@ class Roster:
         self.configuration = self.located = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
-        #: The configuration at this index removes this node. The node applies it only after a leader has
-        #: reported its own commit index.
+        #: The index of a configuration that removes this node. The node waits to apply it until a leader has
+        #: reported a commit index, which shows whether later entries could add the node again.
         self.holds_at = 0
         #: This node was removed, and exits at this applied index unless it was added again.
         self._removed_until = 0
@@ -121,7 +121,7 @@ class Roster:
 
     def accepts_directory(self, expected: bytes, directory: bytes) -> bool:
         """Tell whether a node's data directory passes for the one that the configuration expects."""
-        # At level 1 the settings name no directories, and rejoin.py handles lost disks instead.
+        # At level 1 the settings name no directories, so any passes. rejoin.py handles lost disks instead.
         return self.configuration.level == FIRST or expected == directory
 
     def may_apply(self, applied: Configuration, before: Configuration | None, index: int) -> bool:
@@ -181,7 +181,8 @@ class Roster:
             linked = (each for each in self.voters if len(self.voters) - len(each.unlinked) >= self.majority)
             up = [each for each in linked if core.is_up(each) and not each.joining]
         else:
-            # The leader's report also covers voters that refuse a link to this node.
+            # Prefer the leader's report to this node's own links, because a working voter can refuse a link
+            # to this node.
             is_reported = core.leader_commit > 0 and self.configuration.level >= LINK_REPORTS.level
             linked = (each for each in self.voters if each.connected or is_reported)
             up = [each for each in linked if each.node_id not in core.leader_absent]
@@ -192,7 +193,8 @@ class Roster:
         """Return the voters that the leader reaches and this follower does not; from any thread."""
         core = self._core
         leader = core.followers.get(core.leader_id or "")
-        # An older leader names no absent voters, so a voter that stays out of reach counts as absent.
+        # A leader of an older release does not report absent voters. So once DNS has had time to update, a
+        # voter that this node cannot reach is taken to be down, and no link counts as missing.
         is_older = leader is not None and leader.hello.max_level < LINK_REPORTS.level
         if core.leading or (is_older and core.clock.monotonic() - self._started_at > _RESOLVED_WITHIN):
             return ()

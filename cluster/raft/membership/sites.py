@@ -96,7 +96,7 @@ def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) 
             deadline = core.clock.monotonic() + core.settings.election_max
             hand_over.ask(max(successors, key=core.match_index).node_id, deadline)
         return None
-    # Absent and stalled voters go first, because the remaining voters need a majority.
+    # Take the vote from absent and stalled voters first, so that the remaining voters keep a majority.
     peers = [core.followers[node_id] for node_id in leaving]
     weakest = min(peers, key=lambda peer: (core.is_up(peer), core.match_index(peer)))
     return old.with_member(replace(leaving[weakest.node_id], votes=False))

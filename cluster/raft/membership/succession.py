@@ -22,8 +22,8 @@ from holdfast.v1 import log_pb2, peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: If a standby is reported as promoted but its link lasts this many seconds, only a copy of that standby was
-#: promoted.
+#: If a standby is reported as promoted but stays connected for this many seconds, then somebody has promoted
+#: a copy of the standby, not the standby itself.
 _COPY_AFTER = 15.0
 #: A running broker reconnects within this many seconds after its link breaks.
 _GONE_AFTER = 3.0
@@ -132,7 +132,9 @@ class Succession:
         fenced = core.commit_index > shared or any(site in each.lost_sites for each in claim.parents)
         if not fenced:
             if claim.hello.fenced:
-                return False  # A fenced peer does not report the promoted history's id.
+                # Following the promoted history needs its id, which a fenced peer does not report. So wait
+                # for another peer's handshake.
+                return False
             logger.warning(
                 "the standby %s was promoted; this broker follows it from log entry %d, and drops %d "
                 "uncommitted entries",
@@ -144,7 +146,7 @@ class Succession:
             # and Raft cannot tell them apart.
             core.journal.deleteEntriesFrom(shared + 1 - core.journal.base_index)
             self._roster.refresh()
-            # Operations that wait for a leader were meant for the former history, so they must expire first.
+            # Follow no leader until the waiting operations expire: they were meant for the former history.
             self._histories.follows_from = core.clock.monotonic() + 2 * core.settings.leader_wait
         history = b"" if fenced else claim.hello.history
         self._successor = log_pb2.Successor(history=history, parents=claim.parents, fenced=fenced)
