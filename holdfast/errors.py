@@ -80,7 +80,7 @@ class RecordTooLargeError(InvalidArgumentError):
 class SchemaError(InvalidArgumentError):
     """A value violates its topic's schema; ``path`` and ``rule`` say where and how."""
 
-    # This class keeps its parent's reason, because released clients would keep retrying an unknown one.
+    # This class keeps its parent's reason, because released clients keep retrying after an unknown reason.
 
     @property
     def path(self) -> str:

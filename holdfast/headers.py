@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-#: The prefix of Holdfast's own headers, which are exempt from a record's limits up to this count and size.
+#: The prefix of Holdfast's own headers. Up to the count and size below, a record's limits ignore them.
 OWN = "holdfast-"
 MAX_OWN_HEADERS = 32
 MAX_OWN_BYTES = 16 << 10
@@ -61,7 +61,7 @@ EVENT_EMPTY = "holdfast-event-empty"
 TRACEPARENT = "traceparent"
 TRACESTATE = "tracestate"
 
-#: This gRPC metadata, which is no record header, has the hexadecimal id of the history that a call is for.
+#: This is a key of gRPC metadata, not a record header. Its value is the call's history id in hexadecimal.
 HISTORY_METADATA = "holdfast-history"
 
 _ROUTE_VALUE = re.compile(rb"([\w.-]{1,249})/([\w.-]{1,249})/(\d{1,9})/(\d{1,18})")

@@ -38,7 +38,7 @@ _MIN_HEADER_ENCODED = 2
 _ZSTD_LEVEL = 3
 #: A zstd frame that needs a larger window than this is refused, to bound the reader's memory.
 _ZSTD_WINDOW = 16 << 20
-#: A column with at least this many bytes of values bypasses protobuf, which is faster only for less.
+#: From this many bytes on, the values of a batch bypass protobuf, which is faster only for smaller batches.
 _IN_PLACE_BYTES = 32 << 10
 #: Translates the last byte of a varint to 1, and all others to 0.
 _ENDS_VARINT = bytes(byte < 0x80 for byte in range(256))
@@ -355,7 +355,7 @@ def check_batch(
     _check_columns(records, count, column)
     if max_key_bytes is None:
         max_key_bytes = limits.max_key_bytes
-    # Entries are measured only if the whole batch exceeds a limit, because no entry can be larger.
+    # Measure the keys only if the whole batch exceeds the key limit, because no key is larger than its batch.
     if size > max_key_bytes and records.keys:
         longest = max(map(len, records.keys[:]))
         if longest > max_key_bytes:

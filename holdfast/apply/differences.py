@@ -66,7 +66,7 @@ def why_left_out(keys: Keys, present: Entries) -> str:
 def unnamed(present: Entries, named: Entries, patterns: Sequence[str]) -> Iterator[Difference]:
     """Yield the entries of a cluster that match a pattern, and that no file names."""
     for keys, table in with_names(present, patterns).items():
-        # The topic of the audit trail is no difference while it has the settings that brokers gave it.
+        # The brokers create the audit topic themselves, so it is reported only if its settings were changed.
         if keys not in named and (table or keys != AUDIT_TRAIL):
             if reason := why_left_out(keys, present):
                 yield Difference(keys, "unchecked", f"no file names this entry, and {reason}")
@@ -79,7 +79,7 @@ async def omitted(copy: Client, keys: Keys, table: Table, named: Table, *, stric
     kind = KINDS[keys[0]]
     values = kind.omitted(table, named)
     reset = {key: value for key, value in values.items() if kind.can_reset(key)}
-    # A value that a reset does not change is derived, as tombstone_ttl is from compact_after.
+    # A value that survives a reset is derived (tombstone_ttl from compact_after), so it is not reported.
     implied = reset if strict else {}
     if reset and not strict:
         with suppress(HoldfastError):

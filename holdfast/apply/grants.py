@@ -29,7 +29,7 @@ class Grants(Kind):
         before, wanted, revoked = map(self.pairs, (change.before, change.wanted, change.reset))
         for action, pattern in sorted(wanted - before):
             await bus.allow(change.keys[1], action, pattern)
-        # The admin grant is revoked last: brokers may refuse that, and the other grants must still go.
+        # The brokers may refuse to revoke the admin grant, so it comes last, after the other grants.
         for action, pattern in sorted(revoked, key=lambda pair: (pair == ADMINISTER, pair)):
             await bus.disallow(change.keys[1], action, pattern)
         return _table((before | wanted) - revoked)

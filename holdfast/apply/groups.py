@@ -46,7 +46,8 @@ class Groups(Kind):
             old, revision = group.definition or old, group.revision
             if self._describe(group) not in (change.before, change.after):
                 raise errors.FailedPreconditionError("somebody has changed the group in the meantime")
-        # For None, the brokers choose a suitable default. A filter needs its explicit default instead.
+        # Most settings are reset to None, for which the brokers choose a default. Lists and the settings of
+        # later feature levels, such as a filter, need their explicit default instead.
         cleared = {
             each.name: each.default if each.feature or each.unit.is_list else None
             for key, each in self.settings.items()
@@ -62,7 +63,8 @@ class Groups(Kind):
         return [(f"group:{change.keys[1]}", "manage"), *reads, *writes]
 
     def check(self, before: Table | None, wanted: Table) -> None:
-        # An implicit group's settings can change while it has no members. `review` checks the members.
+        # Check an implicit group like a new one, because any of its settings can change while it has no
+        # members. `review` checks that it has none.
         super().check(None if self.why_omitted(before or {}) else before, wanted)
 
     async def spare(self, bus: Client, change: Change) -> str:
@@ -113,7 +115,7 @@ class Groups(Kind):
         if not spared:
             return ""
         if "patterns" in change.wanted:
-            change.reset.pop("exclude", None)  # Exclusions are reset together with the patterns.
+            change.reset.pop("exclude", None)  # The patterns stay, so their exclusions must stay too.
         return (
             f"the group goes on reading {', '.join(spared)}, which the file omits, because running workers "
             "may need those records; if the file is behind a deploy, bring it up to date"

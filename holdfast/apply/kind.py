@@ -14,7 +14,7 @@ from holdfast.settings.setting import Setting
 
 Entries = dict[Keys, Table]
 
-#: Removing one of these keys lets more records through, so a file that omits one may be a mistake.
+#: Maps each key whose removal lets more records through to a warning, as the removal may be a mistake.
 _WIDENING = {
     "where": "lets through the records that the filter has held back",
     "exclude": "lets through the records of the excluded topics",

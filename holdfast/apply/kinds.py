@@ -35,7 +35,7 @@ class _Topics(Kind):
         defaults = {self.settings[key].name: self.settings[key].default for key in change.reset}
         name, arguments = change.keys[1], defaults | self.arguments(change.wanted)
         if change.before is None:
-            # An earlier change may have created the topic of the audit trail.
+            # The topic may exist by now: the brokers create the audit topic at the run's first change.
             with suppress(errors.TopicExistsError):
                 return self.describe(await bus.create_topic(name, **arguments))
             self.check(self.describe(await bus.topic(name)), change.wanted)
@@ -134,7 +134,8 @@ class _Schedules(Kind):
 class _Quotas(Kind):
     async def read(self, bus: Client, named: Collection[Keys] | None) -> Entries:
         if named is not None and all(keys[0] != "quotas" for keys in named):
-            return {}  # The call is skipped, because the brokers would log a refusal.
+            # No file names a quota. Skip the call, which the brokers would refuse and log for a non-admin.
+            return {}
         return {
             ("quotas", each.identity, *(("topics", each.topic) if each.topic else ())): self.describe(each)
             for each in await bus.quotas()

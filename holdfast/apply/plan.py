@@ -145,7 +145,7 @@ async def _survey(
     if not names:
         return *await _read(bus, named), []
     unchecked = []
-    with suppress(FailedPreconditionError):  # Brokers that lack this call have no grants either.
+    with suppress(FailedPreconditionError):  # Old brokers lack this call, and enforce no grants.
         # Check the permission first, because the brokers would log a refused call.
         if not (await bus.check_access("", *ADMINISTER)).allowed:
             unchecked = [each for each in ("quotas", "grants") if all(keys[0] != each for keys in named)]
@@ -172,7 +172,7 @@ async def _fill(copy: Client, present: Entries) -> None:
     """Copy a set-up. What fails, such as the group of a deleted topic, matters only if a file changes it."""
     await _rehearse(copy, [Change(k, None, t) for k, t in present.items() if not KINDS[k[0]].why_omitted(t)])
     if any(keys[0] == "grants" for keys in present):
-        # This identity stands in for the admins in the brokers' settings, which no call can list.
+        # The copy needs a stand-in for the admins named in the brokers' settings, which no call can list.
         await copy.allow("the administrator of a rehearsal", *ADMINISTER)
 
 
@@ -216,7 +216,7 @@ def _ordered(entries: Entries) -> list[Keys]:
 
 async def _authorise(bus: Client, change: Change) -> None:
     for resource, *actions in KINDS[change.keys[0]].needs(change):
-        with suppress(FailedPreconditionError):  # Brokers that lack this call have no grants either.
+        with suppress(FailedPreconditionError):  # Old brokers lack this call, and enforce no grants.
             answers = [await bus.check_access("", action, resource.replace("?", "*")) for action in actions]
             if not any(answer.allowed for answer in answers):
                 raise PermissionDeniedError(answers[0].explanation)

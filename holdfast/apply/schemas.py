@@ -53,12 +53,12 @@ class Schemas(Kind):
         proposal, same = Proposal(self._schema(change)), latest
         while not proposal.describes(to_text(same.document)):
             if same.version == 1 or (earlier := await bus.schema(topic, same.version - 1)) is None:
-                # The real cluster does this check, because the copy numbers the versions differently.
+                # The schema is new. Check it on the real cluster, because the copy lacks earlier versions.
                 await self._set(bus, change, dry_run=True)
                 return ""
             same = earlier
         if same is latest and (await self._set(bus, change, dry_run=True)).version > latest.version:
-            return ""  # Only descriptions differ, which needs no special case.
+            return ""  # Only descriptions differ, so the file is applied as usual.
         if same is latest and "type" in change.wanted:
             change.wanted = {key: value for key, value in change.wanted.items() if key not in _SOURCES}
             return ""
@@ -71,7 +71,8 @@ class Schemas(Kind):
     async def review(self, bus: Client, change: Change) -> list[str]:
         if change.before is None:
             return []
-        # The copy holds only the latest schema, as version 1, so its warnings name wrong versions.
+        # The copy holds only the latest schema, as version 1, so its warnings name wrong versions. Replace
+        # those warnings with the warnings of a dry run on the real cluster.
         change.warnings = [each for each in change.warnings if not _NAMES_VERSION.search(each)]
         return list(filter(_NAMES_VERSION.search, (await self._set(bus, change, dry_run=True)).warnings))
 

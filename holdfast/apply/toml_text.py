@@ -39,7 +39,8 @@ def write_tables(tables: dict[Keys, Table]) -> str:
     lines = []
     for keys, table in tables.items():
         lines += [f"[{dotted(keys)}]", *(f"{key} = {write_value(each)}" for key, each in table.items()), ""]
-    # Control characters are escaped, because a terminal would run them. Literal strings contain none.
+    # Escape control characters, which a terminal would act on. This cannot break a literal string, because
+    # `write_value` puts no control characters into one.
     return "".join(c if c.isprintable() or c == "\n" else f"\\U{ord(c):08x}" for c in "\n".join(lines))
 
 

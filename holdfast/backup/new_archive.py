@@ -17,7 +17,7 @@ from holdfast.storage import archive, chunks, topics
 from holdfast.storage.port import Reader, Store, Writer
 from holdfast.v1 import log_pb2
 
-#: This file exists while a restore fills the location, so that the next attempt may empty the location.
+#: This file marks a location that a restore is still filling. A later attempt empties only such a location.
 _UNFINISHED = "holdfast-restoring"
 _MISTYPED_URL = re.compile(r"[a-z][a-z0-9]+:(?!//)", re.IGNORECASE)
 _WRITTEN = re.compile(rf"([0-9a-f]+/\d+/\d+(-[0-9a-f]+)?\.chunks|{re.escape(MARKER)})(\.part)?")

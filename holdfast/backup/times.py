@@ -36,7 +36,7 @@ def index_at(catalog: Catalog, time: Time) -> int:
                 continue
             # Times go back where an operator rewound the clock, so a later time does not end the search.
             for entry in read_log(catalog.target, [segment], index + 1, found.last):
-                # An entry without a time, such as a new leader's first entry, counts with the previous one.
+                # An entry without a time, such as a new leader's first, is included if the one before it is.
                 continues = not entry.time_us and entry.log_index == index + 1
                 if continues or 0 < entry.time_us <= wanted:
                     index = entry.log_index

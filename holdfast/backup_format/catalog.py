@@ -283,7 +283,8 @@ class Catalog:
         if self.discard(_name(known)):
             self.points.remove(known)
             return merged
-        # The earlier point is undeletable. Not repeating its files keeps the size of points bounded.
+        # The earlier point cannot be deleted. Store the new point without the earlier point's files, or each
+        # point would list more files than the one before.
         self.put(point)
         return point
 
@@ -335,7 +336,7 @@ class Catalog:
 
     def log(self) -> list[Segment]:
         """Return the log files of all points in order, without the files that are missing."""
-        # If a backup stopped while it replaced a point, two points name the same files.
+        # Remove duplicates: if a backup stopped while it replaced a point, two points name the same files.
         segments = {segment.name: segment for point in self.points for segment in point.log}
         return ordered(segment for name, segment in segments.items() if name in self.names)
 
@@ -390,7 +391,7 @@ class Catalog:
             reached = unbroken_from(segments, base.index + 1)
             covered = [point for point in self.points if base.index <= point.index <= reached]
             last = covered[-1]
-            # Later entries have earlier times if an operator rewound the clock.
+            # Take the minimum, because later entries have earlier times if an operator rewound the clock.
             later = (s.first_time_us for s in segments if base.index < s.first <= last.index)
             from_us = min([base.entry_time_us, *filter(None, later)])
             found.append(Range(base.index, last.index, from_us, last.time_us))

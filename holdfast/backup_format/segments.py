@@ -36,7 +36,8 @@ _ENTRY = struct.Struct(">QqI")
 #: command, and then the index, the term and the kind.
 _HEADER = struct.Struct(">IQB")
 _SEAL = struct.Struct(">QQB")
-#: This kind marks an entry that a vacuum has stripped. It holds batches, but cannot be applied or compared.
+#: This kind marks an entry that a vacuum has stripped. Such an entry still holds record batches, but it
+#: cannot be applied or compared.
 _STRIPPED = 5
 
 

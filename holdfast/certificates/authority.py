@@ -20,7 +20,7 @@ from holdfast.errors import ConfigurationError, InvalidArgumentError
 
 AUTHORITY_DAYS = 3650
 DAYS = 365
-#: RFC 5280 limits a common name to this many characters, but `cryptography` counts bytes.
+#: RFC 5280 limits a common name to 64 characters, but `cryptography` applies that limit to bytes.
 MAX_NAME_BYTES = 64
 #: A new certificate is valid from this long ago, so that a machine with a slow clock accepts it.
 _CLOCKS_APART = timedelta(hours=1)

@@ -72,7 +72,7 @@ def _write(file: Path, content: bytes, like: os.stat_result | None = None) -> No
     mode = _SECRET if file.suffix == ".key" or b"PRIVATE KEY" in content else _PUBLIC
     with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as out:
         if like is not None and sys.platform != "win32":
-            # The descriptor is used, because the folder's owner could replace the path with a link.
+            # Use the descriptor and not the path, which the folder's owner could replace with a link.
             with suppress(PermissionError):  # Only root may give a file away.
                 os.chown(out.fileno(), like.st_uid, like.st_gid)
             os.chmod(out.fileno(), like.st_mode & 0o777)

@@ -13,14 +13,15 @@ import re
 import signal
 import sys
 
-#: New objects between two garbage collections. At the default of 700, imports alone cause hundreds.
+#: The garbage collector runs after this many new objects. At the default of 700, the imports alone would make
+#: it run hundreds of times.
 _YOUNG_OBJECTS = 50_000
 
 
 def main() -> None:
     """Entry point of the console script; exits 0, 1 (failed) or 2 (wrong usage)."""
     _open_streams()
-    # In a worker, the application's own gRPC clients keep their defaults.
+    # `holdfast run` skips gRPC's settings, which would also affect the application's own clients.
     if not re.match(r"(--context[ =]\S+ )*run( |$)", " ".join(sys.argv[1:])):
         _configure_grpc()
     # SIGTERM acts like Ctrl-C, so that a consumer leaves its group cleanly. A shell makes background jobs
@@ -28,7 +29,7 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     if sys.argv[1:2] == ["serve"]:
-        # The broker handles the signal itself before it opens its data. Until then it has nothing to close.
+        # Exit at once, because nothing is open yet. The broker sets its own handler before it opens data.
         signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     gc.set_threshold(_YOUNG_OBJECTS)
     try:
@@ -45,8 +46,9 @@ def _configure_grpc() -> None:
     """Set the variables that gRPC reads once, when it is imported."""
     # Otherwise gRPC's core logs each failed handshake and each port in use to standard error.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-    # A broker's sockets are read by gRPC's poller thread itself. With EventEngine, the default, two more
-    # threads wake for each message: a tenth of a member's round trip. gRPC ignores switches that it lacks.
+    # Turn off EventEngine's listener, so that gRPC's poller thread reads a broker's sockets itself. Otherwise
+    # two more threads wake for each message, which costs a tenth of a member's round trip. A gRPC version
+    # that does not know this switch ignores it.
     os.environ.setdefault("GRPC_EXPERIMENTS", "-event_engine_listener")
 
 

@@ -67,7 +67,7 @@ def _channel_beside(address: str) -> grpc.Channel:
     from holdfast.certificates.checks import a_host_of
 
     plain = Address.parse(address)
-    # It is reached by an address that a certificate from elsewhere need not have.
+    # The certificate may not list the address used here, so verify it against a host that it does list.
     name = ("grpc.ssl_target_name_override", a_host_of(Path(tls.cert).read_bytes()))
     credentials = grpc.ssl_channel_credentials(Path(tls.ca).read_bytes())
     return grpc.secure_channel(

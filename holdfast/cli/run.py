@@ -52,7 +52,7 @@ def _narrowed(name: str | None) -> typer.Typer:
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code."""
     as_json = "--json" in arguments
-    # As with diff, 1 means "differs" for this command.
+    # `apply` exits with 1 if the cluster differs, as diff does, so its failures need another status.
     failed = USAGE if "apply" in arguments[:1] else FAILED
     try:
         tree = command_tree(arguments[0] if arguments else None)
@@ -73,7 +73,8 @@ def run(arguments: Sequence[str]) -> int:
         report(FailedPreconditionError(str(error)), as_json=as_json)
         return failed
     except SystemExit as stop:
-        if isinstance(stop.__context__, BrokenPipeError):  # Typer treats that as a failure.
+        # Typer turns a closed pipe into a failing exit, but a closed pipe is not a failure.
+        if isinstance(stop.__context__, BrokenPipeError):
             return _reader_left()
         raise
     except BrokenPipeError:
@@ -95,13 +96,13 @@ def run(arguments: Sequence[str]) -> int:
 
 def _reader_left() -> int:
     """Return 0, because a reader may close the pipe early, as in `holdfast replay TOPIC | head`."""
-    # The interpreter flushes once more when it ends.
+    # Redirect standard output, or the interpreter's last flush would fail on the closed pipe.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     return 0
 
 
 def _usage(error: BaseException) -> int:
-    # Typer's usage errors carry their command's context; without arguments the message is the help.
+    # A usage error carries its command's context. If no arguments were given, its message is the help page.
     context = getattr(error, "ctx", None)
     message = getattr(error, "format_message", lambda: str(error))()
     if type(error).__name__ == "NoArgsIsHelpError":

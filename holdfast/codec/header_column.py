@@ -18,7 +18,8 @@ from holdfast.v1 import header_views_pb2, records_pb2
 #: The headers of one record. Names may repeat, and the order is kept.
 Headers = Sequence[tuple[str, bytes]]
 
-#: Headers are read one by one if fewer than this many records have any, or less than one record in this many.
+#: Headers are decoded in bulk only if at least this many records have headers, and these records are at least
+#: one in this many of the batch.
 _MANY = 8
 
 _pair = attrgetter("name", "value")

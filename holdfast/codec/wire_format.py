@@ -52,7 +52,7 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
         return byte, at + 1
     value = byte & 0x7F
     byte = data[at + 1]
-    if 0 < byte < 0x80:  # Most sizes take two bytes, and the loop is slow.
+    if 0 < byte < 0x80:  # Most sizes take two bytes, so that case avoids the slow loop.
         return value | byte << 7, at + 2
     for position in range(1, _LONGEST_VARINT):
         byte = data[at + position]

@@ -50,7 +50,7 @@ TENANTS = Feature(3, "fair_by needs", "fair_by")
 APPLIED_REPORTS = Feature(4, "a follower's reports of its applied index need")
 CLOCK_REWINDS = Feature(4, "rewinding the clock needs")
 COMPACTION = Feature(4, "compaction needs", "limits.compact_after_ms", (0,))
-#: Below this level, a partition does not store whether its removed batches lay before or after a cut.
+#: From this level on, a partition stores whether its removed batches lay before or after a cut.
 CUTS = Feature(4, "cuts need")
 DELAYS = Feature(4, "delayed records need")
 ERASE = Feature(4, "erasing needs")
@@ -76,7 +76,7 @@ LINEAGE = Feature(5, "remembering where records were copied needs")
 MEASURING = Feature(5, "measuring log entries needs")
 MISSED = Feature(5, "counts of missed records need")
 OPERATOR_ACTIONS = Feature(5, "actions on a stuck record need")
-#: From this level on, one of two voters can never lead alone.
+#: From this level on, a cluster of two voters always needs both of them to have a leader.
 PLAIN_MAJORITIES = Feature(5, "decisions by a plain majority need")
 #: Every broker follows the rules of ``holdfast.common.redrives``.
 REDRIVES = Feature(5, "uniform rules for redriven copies need")

@@ -1,6 +1,8 @@
 """Names the checks that a broker offers through the standard gRPC health service."""
 
-#: This check passes if no thread is stuck. It needs no leader, because a restart restores no majority.
+#: This check passes if no thread is stuck. It also passes without a leader, because a failed check restarts
+#: the broker, and a restart cannot bring back a majority.
 LIVENESS = "liveness"
-#: This check passes if the broker votes, has caught up and reaches the other voters. Then another may stop.
+#: This check passes if the broker votes, has caught up and reaches the other voters. While it passes, it is
+#: safe to stop another broker.
 READINESS = "readiness"

@@ -1,4 +1,4 @@
 """Names what relays, brokers and `doctor` share about the reports of an outbox."""
 
-#: A relay reports under this name all topics to which it may not publish, such as misspelt ones.
+#: A relay uses this name to report all topics that it has no grant for, such as misspelt ones.
 FORBIDDEN_TOPICS = "*"

@@ -43,7 +43,8 @@ def is_for(
     group = addressee(topic, headers)
     if group is None:
         return True
-    # In release 0.4, a copy could replace its original in compaction, so it may be its key's only record.
+    # Every reader gets a copy without this header. Under the rules of release 0.4, compaction may have
+    # removed the original, which leaves the copy as the only record of its key.
     if compacted and REDRIVE_KEEPS_KEY not in dict(headers):
         return True
     return group == reader and not rereads
@@ -116,5 +117,5 @@ def _of_copy(topic: str, headers: Headers, name: str) -> bytes | None:
     found = dict(headers)
     if REDRIVE_TARGET in found and found[REDRIVE_TARGET] != topic.encode():
         return None
-    # A dead letter is no copy, even though it keeps the headers of an earlier redrive.
+    # A dead letter keeps the headers of an earlier redrive, but it does not count as a redriven copy.
     return None if DEAD_TOPIC in found else found.get(name)

@@ -12,7 +12,7 @@ def snapshot(value: _T) -> _T:
     """Return a shallow copy of a mutable container or of a dict's view, and any other value as it is."""
     if isinstance(value, list | set | bytearray):
         return cast(_T, value.copy())
-    # ``copy.copy`` would refuse some other containers, such as those of protobuf messages.
+    # Other containers become a dict or a list, because ``copy.copy`` refuses some, such as protobuf's.
     if isinstance(value, MutableMapping):
         return cast(_T, dict(value))
     if isinstance(value, MutableSequence | MutableSet | MappingView):

@@ -22,11 +22,11 @@ _T = TypeVar("_T")
 
 #: All users of a budget together may do this much work in one turn, which takes a few milliseconds.
 TURN_WORK = 15_000
-#: For each this many bytes of a value, every character of an expression costs one more unit of work.
+#: Each character of an expression costs one unit of work for every block of this many bytes in the value.
 _BYTES_PER_WORK = 16 << 10
 #: The cost of raising an error and formatting its message.
 _ERROR_WORK = 30
-#: The decoded JSON of a costlier evaluation is not cached, because it would take too much memory.
+#: If an evaluation costs more work than this, its decoded JSON is too large to stay in the cache.
 _MAX_KEPT_WORK = 10 * TURN_WORK
 
 
@@ -75,7 +75,8 @@ class _LongEvaluation:
         except StopIteration as end:
             self._value = end.value
         except EvaluationError as error:
-            self._error = str(error)  # The exception's traceback would keep the record in memory.
+            # Keep only the text, because the exception's traceback would keep the record in memory.
+            self._error = str(error)
         self.is_finished = True
         del budget.long_evaluations[self]
 
@@ -139,7 +140,8 @@ class Evaluator:
         subject.work += len(expression.text) * (len(subject.value) // _BYTES_PER_WORK)
         if subject.work > TURN_WORK:
             raise self._postpone(expression, subject)
-        with CollectorPause():  # Collections would take most of the time of decoding a large value.
+        # Garbage collection would otherwise take most of the time of decoding a large value.
+        with CollectorPause():
             return self._attempt(expression, subject)
 
     def _attempt(self, expression: Expression[_T], subject: Subject) -> _T:

@@ -18,7 +18,7 @@ ERASE_HEADERS = ((ERASED, b""),)
 
 #: Clients of all releases begin an error with this text if the handler's payload type does not fit the value.
 UNDECODABLE = "payload: "
-#: A handler that parses the value itself fails like this with json, orjson, msgspec or pydantic.
+#: The error of a handler that parses the value itself (json, orjson, msgspec, pydantic) begins like this.
 PARSER_ERRORS = ("JSONDecodeError: ", "DecodeError: ", "ValidationError: ")
 
 #: The type of the CloudEvent that stands for a record that was not published as an event.

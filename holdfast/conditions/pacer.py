@@ -103,8 +103,8 @@ class Pacer(Budget):
             asyncio.get_running_loop().call_soon(self._end_turn)
 
     def _end_turn(self) -> None:
-        # Pause after a large value, whose decoding cannot be interrupted. Otherwise another request, which
-        # needs several passes of the event loop, would wait for one large value in each pass.
+        # Pause after a turn that overran its budget, as decoding a large value does. Other requests need
+        # several passes of the event loop, and would otherwise wait for one large value in each pass.
         loop, excess = asyncio.get_running_loop(), -self.left - _FREE_OVERDRAFT
         if excess > 0:
             loop.call_later(min(excess * _REST_PER_WORK_S, _MAX_REST_S), self._begin_turn)

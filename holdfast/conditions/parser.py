@@ -15,7 +15,7 @@ MAX_NESTING = 16
 
 _COMPARISONS = frozenset(("==", "!=", "<", "<=", ">", ">=", "in"))
 _CONSTANTS = {"true": True, "false": False, "null": None}
-#: People who know Python or SQL write these words, so an error names the right spelling.
+#: Maps words from Python and SQL to their spelling in CEL, which the error message suggests.
 _INSTEAD = {
     "and": "&&",
     "or": "||",

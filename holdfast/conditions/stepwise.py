@@ -96,7 +96,7 @@ def _is_in(item: Any, items: list[Any], subject: Subject) -> Pieces:
 
 
 def _equal(first: Any, second: Any, subject: Subject) -> Pieces:
-    # A stack replaces recursion, in which each yield would pass through every level of the value.
+    # This uses a stack, because with recursion each yield would pass through one generator for each level.
     stack: list[Iterator[tuple[Any, Any]]] = [iter([(first, second)])]
     while stack:
         for left, right in stack[-1]:

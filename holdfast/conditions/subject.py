@@ -18,8 +18,8 @@ MAX_STEPS = 1_000_000
 
 #: Decoding JSON costs one unit of work for this many bytes, and one for each field of the outermost map.
 _JSON_BYTES_PER_WORK = 256
-#: JSON costs more work if it is longer than this, or if it has lists or nested maps: a unit then covers fewer
-#: bytes, and each list and map costs one more unit.
+#: JSON that is longer than this, or has lists or nested maps, is charged at the higher rate below. Each list
+#: and map then costs one more unit.
 _LARGE_JSON = 2_048
 _NESTED_BYTES_PER_WORK = 48
 #: The standard library's decoder costs this many times as much.

@@ -19,9 +19,9 @@ INT_MIN, INT_MAX = -(1 << 63), (1 << 63) - 1
 _CONTAINER_WORK = 4
 #: A search in a string costs one step for this many characters.
 _CHARACTERS_PER_STEP = 64
-#: Below these lengths of text and substring, Python may use a search whose cost is their product.
+#: Below these lengths of text and substring, Python's search can cost the product of the two lengths.
 _SHORT_TEXT, _SHORT_PART = 30_000, 128
-#: A longer string is not converted to a number, so that no record can make a conversion slow.
+#: A string longer than this is not converted to a number, so that no record can make a conversion slow.
 _MAX_NUMBER_LENGTH = 400
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -164,7 +164,7 @@ def element(container: Any, at: Any, name: str) -> Any:
         if type(found) is bytes:
             raise EvaluationError(f"{name} is not UTF-8")
         return found
-    # A whole double counts as an index, because some JSON writers have no integers.
+    # A double such as 2.0 is a valid index, because some JSON writers have no integer type.
     if type(container) is list and (type(at) is int or (type(at) is float and at.is_integer())):
         if not 0 <= at < len(container):
             raise EvaluationError(f"{name} is missing; first test the list's size()")

@@ -13,7 +13,7 @@ from holdfast.common.text_files import decode_text
 from holdfast.errors import ConfigurationError
 
 _MAX_PEM_BYTES = 4 << 20
-#: By default, gRPC limits all metadata of a call to 8 KiB.
+#: A token must fit into a call's metadata, which gRPC limits to 8 KiB by default.
 MAX_TOKEN_BYTES = 7 << 10
 _TOKEN_LENGTH = 60
 

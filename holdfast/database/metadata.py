@@ -24,7 +24,8 @@ def _reflect_identity(inspector: sa.Inspector, table: sa.Table, column: dict[str
 def declare_outbox(metadata: sa.MetaData, table: str) -> None:
     """Add the table of an outbox."""
     _outboxes.add(table)
-    index = sa.schema.conv(f"{table.rpartition('.')[2][:56]}_id_idx")  # PostgreSQL chooses this name.
+    # The name must match the one that PostgreSQL chooses when the outbox creates the index itself.
+    index = sa.schema.conv(f"{table.rpartition('.')[2][:56]}_id_idx")
     unfailed = sa.text("failed IS NULL")
     number = sa.BigInteger().with_variant(sa.Integer(), "sqlite")
     _declare(
@@ -58,7 +59,8 @@ def declare_inbox(metadata: sa.MetaData, table: str) -> None:
 
 
 def _declare(metadata: sa.MetaData, table: str, *parts: Any, **options: Any) -> None:
-    if table != table.lower():  # SQLAlchemy would quote the name, and our statements do not.
+    # SQLAlchemy would quote a name with capitals, and Holdfast's unquoted statements would miss the table.
+    if table != table.lower():
         raise InvalidArgumentError(
             f"with metadata=, name the table {table.lower()!r}", metadata={"field": "table"}
         )

@@ -95,6 +95,7 @@ def check_transaction(connection: Connection) -> None:
     """
     raw = connection.connection.dbapi_connection
     by_itself = raw is not None and connection.dialect.detect_autocommit_setting(raw)
-    # SQLite's driver may be in autocommit mode while an event handler of the engine has begun a transaction.
+    # Accept an open transaction even in autocommit mode. With SQLite, an event handler of the engine can
+    # begin a transaction while the driver stays in that mode.
     if by_itself and not getattr(connection.connection.driver_connection, "in_transaction", False):
         raise no_transaction("use an engine or session without isolation_level='AUTOCOMMIT'")

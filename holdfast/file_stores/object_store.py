@@ -56,11 +56,11 @@ class ObjectStore(Target):
         try:
             self._store: Any = from_url(url)
             if isinstance(self._store, S3Store):
-                # Some stores answer a bulk delete with 404, which would look like an object that is gone.
+                # Bulk deletes are off, because some stores answer them with 404, as if the object were gone.
                 self._store = S3Store.from_url(url, disable_bulk_delete=True)
         except (BaseError, ValueError) as error:
             raise ConfigurationError(f"{self} names no object store: {_brief(error)}") from None
-        # Google's versions prove nothing, because every object has one, even in a bucket without versioning.
+        # In Google Cloud Storage every object has a version, even if the bucket keeps no old versions.
         self._versions_are_reliable = not isinstance(self._store, GCSStore)
 
     def __str__(self) -> str:
@@ -79,7 +79,7 @@ class ObjectStore(Target):
         except StorageError as error:
             if error.retriable:
                 raise
-        # Read the whole object, because the store's error for a range beyond the end has no distinct type.
+        # The range may lie beyond the end, which has no error type of its own. Read the whole object instead.
         return super().read_range(name, start, length)
 
     def write(self, name: str, data: bytes) -> None:

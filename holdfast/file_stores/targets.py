@@ -120,7 +120,7 @@ class Directory(Target):
             try:
                 return self._write(name, data, if_absent)
             except FileNotFoundError:
-                # A concurrent ``delete`` has removed the folder while it was empty.
+                # Try again, because a concurrent ``delete`` has removed the folder while it was empty.
                 return self._write(name, data, if_absent)
         except OSError as error:
             raise self._failure("write", name, error) from error
@@ -132,7 +132,7 @@ class Directory(Target):
         for folder in reversed(Path(name).parents[:-1]):
             inherit_owner(self._path / folder, within=self._path)
         try:
-            # The temporary file serves as the lock, because some shared file systems have no hard links.
+            # For `if_absent`, the temporary file is the lock, as some shared file systems lack hard links.
             with open(unfinished, "xb" if if_absent else "wb", opener=_private) as file:
                 inherit_owner(unfinished, within=self._path)
                 file.write(data)

@@ -41,9 +41,9 @@ CAST(:consumer AS text), CAST(:topic AS text), CAST(:part AS integer), CAST(:off
 CAST(:append_us AS bigint), {now}
 """
 
-# ON CONFLICT alone would miss a mark that a concurrent prune deletes, so the statement also reads. Its
-# snapshot shows either the mark or the horizon that replaced the mark. At SERIALIZABLE, the reads would
-# conflict with unrelated inserts, so they are skipped for a record that is too young to be pruned.
+# The statement also reads the table, because ON CONFLICT alone would miss a mark that a concurrent prune
+# deletes. The read sees either the mark or the horizon that replaced it. At SERIALIZABLE, the read would
+# conflict with unrelated inserts, so it is skipped for a record that is too young to be pruned.
 _BEGIN = f"""
 {_INSERT} SELECT {_NEW_MARK}
 WHERE CASE WHEN :is_young AND {{is_serializable}} THEN 1 = 1 ELSE
@@ -53,8 +53,9 @@ END
 """
 _MARK_ORIGIN = f"{_INSERT} VALUES ({_NEW_MARK}) {_UNLESS_THERE}"
 _REFUSING = f"SELECT max(off) FROM {_COVERING} AND NOT EXISTS (SELECT 1 FROM {{table}} WHERE {_MARK})"
-# The original's append time is unknown, so `append_us` is a lower bound. A negative result means a horizon.
-# With OR in place of UNION ALL, both databases would read all marks of the topic.
+# Looks for the mark of a redriven record's original. The original's append time is unknown, so `append_us` is
+# a lower bound. A negative result means that a horizon covers the original. With OR in place of UNION ALL,
+# both databases would read all marks of the topic.
 _OF_ORIGINAL = f"""SELECT max(part) FROM (
     SELECT part FROM {{table}}
     WHERE consumer = :consumer AND topic = :topic AND part = :part AND off = :off AND append_us >= :append_us

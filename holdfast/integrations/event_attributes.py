@@ -11,7 +11,8 @@ from holdfast.headers import EVENT_EMPTY, TRACEPARENT, TRACESTATE
 
 ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")
 REQUIRED = ("specversion", "id", "source", "type")
-#: Maps the attributes whose header is not ``ce_NAME`` to their headers. Consumers read the trace headers.
+#: Maps the attributes whose header is not ``ce_NAME`` to their headers. The trace attributes keep their usual
+#: header names, under which consumers look for them.
 HEADER_OF = {"datacontenttype": "content-type", "traceparent": TRACEPARENT, "tracestate": TRACESTATE}
 _ATTRIBUTE_OF = {header: attribute for attribute, header in HEADER_OF.items()}
 #: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.

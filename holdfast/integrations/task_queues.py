@@ -28,7 +28,7 @@ _ATTEMPTS = 10
 _RETENTION = timedelta(days=14)
 #: The seconds between two checks of a queue by one publisher.
 _CHECK_SECONDS = 60.0
-#: This is the brokers' maximum. It limits how many later tasks can overtake a task that is still running.
+#: The most later tasks that can overtake a running task. The value is the highest that brokers allow.
 _MAX_UNACKED = 200_000
 #: One transaction can cancel this many delayed records.
 _MAX_CANCELS = 4096
@@ -103,7 +103,7 @@ class TaskQueues:
         name = self.topic(queue)
         if time.monotonic() >= self._next_check.get(name, 0.0):
             topic = self.ensure_topic(name, timeout, retention_ms=self.options.retention_ms)
-            # A publisher needs no permission on the group. If it has none, the workers create the group.
+            # A publisher without permission on the group skips the check, and workers create the group.
             with suppress(PermissionDeniedError):
                 self._check_age(topic)
             self._next_check[name] = time.monotonic() + _CHECK_SECONDS
@@ -159,7 +159,8 @@ class TaskQueues:
             if group.definition is None or group.definition.retry.attempts == attempts:
                 return
             wanted = replace(group.definition, retry=replace(group.definition.retry, attempts=attempts))
-            with suppress(GroupConflictError):  # Another writer has succeeded, so the group is read again.
+            # After a conflict with another writer, the loop reads the group again.
+            with suppress(GroupConflictError):
                 self.bus.put_group(name, wanted, replaces=group.revision)
                 return
 
@@ -210,7 +211,8 @@ def shared_client(options: QueueOptions) -> SyncClient:
     """Return the process's client for these options."""
     key = str(options.address) if options.address else None, repr(sorted(options.client.items()))
     if key not in _clients:
-        # No lock is used, because a fork could copy it while held. A thread that loses the race closes.
+        # There is no lock, because a fork could copy it while it is held. If two threads connect at once, the
+        # slower thread closes its client.
         client = connect_sync(options.address, **options.client)
         if _clients.setdefault(key, client) is not client:
             client.close()

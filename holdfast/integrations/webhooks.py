@@ -196,7 +196,7 @@ class _Endpoint:
 async def _open_session() -> AsyncIterator[aiohttp.ClientSession]:
     """Yield a session. Handlers have no shutdown hook, but an event loop closes its generators at its end."""
     async with aiohttp.ClientSession(
-        # aiohttp needs no limits, because the handler's options bound the requests and their time.
+        # Turn off aiohttp's limits, because the handler's options bound concurrency and timeout.
         connector=aiohttp.TCPConnector(limit=0),
         timeout=aiohttp.ClientTimeout(),
         cookie_jar=aiohttp.DummyCookieJar(),

@@ -14,7 +14,8 @@ WAYS_OUT = (
     "put objects back with `holdfast archive repair --from BACKUP`, or give their records up with "
     "`holdfast archive forget TOPIC`"
 )
-#: The leader collects records for up to an hour before it archives them, so a shorter wait is normal.
+#: The archive counts as behind after this time. Waiting is normal for up to an hour, because the leader
+#: collects records for that long.
 _BEHIND_SECONDS = 2 * 3600
 
 

@@ -84,7 +84,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     else:
         diagnoses = await checks.diagnoses(_troubled(failing, behind))
-        # Brokers before release 0.8 do not count stuck records.
+        # Brokers before release 0.8 do not count stuck records, so all their groups are examined.
         suspected = [name for name, it in diagnoses.items() if it.stuck or it.overdue_seconds is None]
         stuck, routes, replays, tokens, archive = await asyncio.gather(
             checks.stuck(suspected[: 2 * limit], now),
@@ -123,7 +123,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
 async def groups_on_time(bus: Client, summary: Summary) -> frozenset[str]:
     """Return the groups of a summary that only seem to be behind."""
     try:
-        # Any broker gives a summary, so its list must not wait for a leader.
+        # The diagnoses need a leader but the summary does not, so a timeout keeps the list available.
         async with asyncio.timeout(_DIAGNOSES_SECONDS):
             return _on_time(await _Checks(bus, None).diagnoses(_troubled(summary)))
     except TimeoutError:
@@ -240,6 +240,6 @@ def _needs_person(record: StuckRecord, now: datetime) -> bool:
     retry = record.retry
     if retry is not None and (retry.due_at is None or retry.attempts >= 3):
         return True
-    # A record that was lost with a worker but never failed is a suspect. The group's diagnosis reports it.
+    # Skip a suspect (lost with a worker, but never failed), because the group's diagnosis reports it.
     is_suspect = retry is not None and retry.losses and not retry.attempts
     return not is_suspect and now - record.since >= _STUCK_AFTER

@@ -255,7 +255,7 @@ def of_groups(
         )
     explained = {*stuck, *on_time}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
-    # Groups that work through a backlog must not take the places of those whose workers have died.
+    # List groups without members first, so that groups that only have a backlog do not use up the limit.
     for group in sorted(late, key=lambda it: bool(it.members))[:limit]:
         advice = (
             "See what its records wait for."
@@ -373,6 +373,6 @@ def of_both_ends(routes: Sequence[RouteInfo], groups: Sequence[GroupInfo]) -> It
 
 def _is_failing(route: RouteInfo, now: datetime) -> bool:
     if route.last_error_at is None:
-        # Below feature level 5, errors have no time.
+        # Below feature level 5, errors have no time, so an unchanged route is judged by its counts.
         return route.errors > route.routed and route.version == 1
     return route.last_error_at >= max(route.defined_at, now - FAILING_FOR)

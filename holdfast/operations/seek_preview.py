@@ -56,7 +56,8 @@ async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
         async with aclosing(batches):
             batch = await anext(batches, None)
     except StorageError as error:
-        # Only the error for a gap has both keys. Other damage may be repaired, so its records still count.
+        # Only the error for a gap has both keys. Other errors are raised, because that damage may be
+        # repaired, and its records would then be delivered.
         if not error.metadata.keys() >= {"topic", "next_offset"}:
             raise
         return int(error.metadata["offset"])
@@ -92,7 +93,7 @@ async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position
             async with turn, aclosing(replay(move.lag, move.to)) as batches:
                 return next(iter(await anext(batches, ())), None)
         except HoldfastError:
-            # A caller may manage a group without the right to read its records.
+            # Show no sample, because a caller can have the right to manage a group but not to read it.
             return None
 
     moves = await asyncio.gather(*map(resolve, chosen))

@@ -29,13 +29,14 @@ logger = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-#: The seconds for which a failing topic is paused, and the longest pause between attempts at the database.
+#: A failing topic is paused for this many seconds. It is also the longest pause after a database error.
 REST = 30.0
 #: Seconds between two reports of the rows that are late or set aside.
 REPORT_EVERY = 30.0
 #: A standby asks for the lock at least this often, so that it replaces a frozen relay within a minute.
 _STANDBY_POLL = 10.0
-#: Younger rows are not reported, so a healthy outbox does not overwrite the report of another of its name.
+#: A row is reported as late only from this age on. Otherwise a healthy outbox would overwrite the report of
+#: another outbox with the same table name.
 _REPORTED_AGE = 30.0
 _MAX_BATCH = 4_000
 #: A round waits this many seconds for its topics. A slower topic continues during the next rounds.
@@ -215,7 +216,8 @@ class Relay:
                 except Exception as error:  # noqa: BLE001  (whatever a driver raises)
                     wait = doubled(wait, REST, shortest=self._poll)
                     logger.warning("outbox %s: %s; retry in %g s", self._outbox.table, describe(error), wait)
-                    self._drop_unsent()  # Another relay may get the lock.
+                    # Drop the unsent rows, because another relay may get the lock and publish them.
+                    self._drop_unsent()
                     await self._disconnect()
                     await self._pause(wait)
             await self._finish()
@@ -291,13 +293,15 @@ class Relay:
                     logger.warning(text, self._outbox.table, topic, "set aside" if rows else "late", error)
                 oldest_forbidden = stuck.get(FORBIDDEN_TOPICS, Backlog()).age
                 if isinstance(error, PermissionDeniedError) and age > oldest_forbidden:
-                    # Reporting under this name needs no grant. It is later cleared like any stuck topic.
+                    # Report the topic as FORBIDDEN_TOPICS, which needs no grant. That report is later cleared
+                    # like the report of any stuck topic.
                     stuck[FORBIDDEN_TOPICS] = Backlog(age=age)
                     due.append(FORBIDDEN_TOPICS)
 
     async def _collect(self) -> None:
         """Delete the published rows, free the topics whose tasks have ended, and raise their errors."""
-        # List the ended tasks before deleting. A task that ends later still has rows in the table.
+        # List the ended tasks first. A task that ends during the deletion still has published rows in the
+        # table, so its topic must not be freed yet.
         ended = [topic for topic, each in self._publishing.items() if each.task.done()]
         await self._put_away()
         errors = [self._publishing.pop(topic).task.exception() for topic in ended]
@@ -332,7 +336,8 @@ class Relay:
         idempotency window, they would be stored twice.
         """
         if self._done or self._failed:
-            done, failed = list(self._done), dict(self._failed)  # Copy them, because slow topics add more.
+            # Work on copies, because the tasks of slow topics add more rows during the call below.
+            done, failed = list(self._done), dict(self._failed)
             await self._do(self._outbox.finish, self._connection, done, failed)
             del self._done[: len(done)]
             for row in failed:

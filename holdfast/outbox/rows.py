@@ -31,8 +31,8 @@ TAKE_BYTES = 8 << 20
 
 #: The id of the advisory locks that let only one relay publish, and only one process create the table.
 _LOCK = 0x686F6C64
-#: If the caller sets the event time, ``created_us`` does not show the row's age. This header then holds the
-#: time of ``put``, because a new column would need a migration. The relay does not publish the header.
+#: This header holds the time of ``put`` if the caller sets the event time, because ``created_us`` then does
+#: not show the row's age. A new column would need a migration. The relay does not publish the header.
 _PUT_US = "holdfast-outbox-put-us"
 _HEADERS = msgspec.msgpack.Decoder(tuple[tuple[str, bytes], ...])
 
@@ -291,7 +291,7 @@ class Rows:
                 yield f"id = {row}", {}
             else:
                 topics.setdefault(row.topic, []).append(row)
-        # Literals keep a large batch below the drivers' limits on parameters.
+        # The ids and tokens are written as literals, because drivers limit the number of parameters.
         pair = f"id || ' ' || {self._dialect(connection).hex_token}"
         for topic, its in topics.items():
             numbers = ", ".join(str(row.id) for row in its)

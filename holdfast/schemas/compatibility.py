@@ -42,7 +42,8 @@ def compare(reader: Any, writer: Any) -> list[Difference]:
     breaking change, because an old value could hold anything under that name.
     """
     found = list(dict.fromkeys(_compare(reader, writer, "value")))
-    # Ask the library too: it knows more keywords, and can match one union member against several.
+    # Let the library try to prove compatibility too. It knows more keywords, and it can match one member of
+    # the writer's union against several members of the reader's union.
     if any(each.breaks for each in found) and _is_proven(reader, writer):
         return [each for each in found if not each.breaks]
     return found
@@ -52,7 +53,7 @@ def _compare(reader: Any, writer: Any, path: str) -> Iterator[Difference]:
     if reader == {} or to_text(reader) == to_text(writer):
         return
     readers, writers = list(_members(reader)), list(_members(writer))
-    # A serializer's extra forms are known to be readable only while the type stays the same.
+    # A serializer's extra forms are known to be readable only by the same type, so a change can break them.
     gone = {each.get(OTHER_FORMS) for each in writers if each not in readers}
     if False in gone or gone == {True, None}:
         yield Difference(path, "has changed: it may not read what its serializer wrote")

@@ -74,7 +74,8 @@ class Cost:
                 f"is too costly: its patterns expand to more than {MAX_PATTERN_SIZE} characters; "
                 "use maxLength in place of a repetition like {1,1000}"
             )
-        if self._subschemas + size > MAX_SUBSCHEMAS:  # A unit of pattern compiles as slowly as a subschema.
+        # Subschemas and patterns share one limit, as a pattern's character compiles as slowly as a subschema.
+        if self._subschemas + size > MAX_SUBSCHEMAS:
             raise refused(
                 f"is too costly: its {self._subschemas} subschemas and the {size} characters of its patterns "
                 f"are more than {MAX_SUBSCHEMAS} together"

@@ -24,7 +24,7 @@ SUFFIXES = (".json", ".yaml", ".yml")
 
 _DRAFT_7 = "http://json-schema.org/draft-07/schema#"
 _DRAFT = re.compile(r"https?://json-schema\.org/(?:draft[-/](0[467]|2019-09|2020-12)/)?schema#?")
-#: These keywords mean something else after a change of draft, because some drafts ignore them.
+#: Some drafts ignore these keywords, so a schema that uses one cannot be moved to another draft.
 _NOT_IN_ALL_DRAFTS = frozenset({
     "prefixItems", "additionalItems", "unevaluatedItems", "minContains", "maxContains",
     "dependencies", "dependentRequired", "dependentSchemas", "unevaluatedProperties",
@@ -97,7 +97,8 @@ class _Bundle:
         return f"#/$defs/{self._names[key]}"
 
     def _retrieve(self, uri: str) -> Any:
-        home = urljoin(self._base, ".")  # The root's $id stands for its folder.
+        # A URI beside the root schema's $id names a file in the root schema's folder.
+        home = urljoin(self._base, ".")
         local = f"{self._folder.as_uri()}/{uri.removeprefix(home)}" if uri.startswith(home) else uri
         path = Path(url2pathname(urlsplit(local).path))
         if not (local.startswith("file:///") and path.is_file()):
@@ -136,7 +137,8 @@ def _prepare(document: dict[str, Any], uri: str, default_draft: str) -> str:
         for flag, bound in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
             if isinstance(schema.get(flag), bool) and schema.pop(flag) and bound in schema:
                 schema[flag] = schema.pop(bound)
-    # A relative reference names a neighbouring file, unless the document has parts with their own $id.
+    # Drop the document's $id, so that a relative reference names a neighbouring file. The $id stays if parts
+    # of the document have their own $id.
     if all(
         str(each.get("$id", "#")).startswith("#") for each in subschemas(document) if each is not document
     ):

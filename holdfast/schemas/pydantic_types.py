@@ -65,7 +65,7 @@ class _Generator(SchemaPerModel):
 
     def generate_inner(self, schema: Any) -> Any:
         if is_users_serializer(serializer := schema.get("serialization", {})):
-            # A field's metadata is dropped, because it describes the type and not the serializer's output.
+            # Drop a field's metadata, which describes the type and not the serializer's output.
             outer = {"ref", "metadata"} if "ref" in schema else set()
             bare = {key: schema[key] for key in schema.keys() - outer - {"serialization"}}
             schema = (

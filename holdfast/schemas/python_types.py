@@ -45,7 +45,8 @@ def legacy_document_of(kind: Any) -> dict[str, Any]:
     """Return the rules that release 0.5 made of a type, for a comparison with what that release stored."""
     document = _generate(kind, legacy=True)
     for schema in subschemas(document):
-        if schema.get("pattern", "").startswith("^(?!^[-+.]*$)"):  # Brokers refuse pydantic's lookahead.
+        # Replace pydantic's pattern for decimals, because brokers refuse its lookahead.
+        if schema.get("pattern", "").startswith("^(?!^[-+.]*$)"):
             schema["pattern"] = DECIMAL
         fields = schema.get("properties", {})
         if tags := [name for name, field in fields.items() if isinstance(field, dict) and "const" in field]:
@@ -67,7 +68,8 @@ def _generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
             document = msgspec_types.generate(kind, legacy=legacy)
     except Exception as error:
         raise refused(f"cannot be made from {kind!r:.200}: {error}") from error
-    # Copy through JSON: the libraries share parts with annotations, and use numeric tags as keys.
+    # Copy the document through JSON. The libraries share parts of it with the user's annotations, which must
+    # not be changed, and they use numbers as keys, which must become strings.
     document = dict(msgspec.json.decode(to_text(msgspec.to_builtins(document, str_keys=True))))
     for schema in subschemas(document):
         if len(schema.get("enum", ())) == 1:

@@ -46,7 +46,7 @@ COMBINED = {(name, pattern): pattern.replace(_DATE, _CALENDAR) for (name, _, _),
 # The format "duration" adds only one rule to the pattern: something must follow the "P".
 COMBINED |= {("duration", pattern): pattern.replace("P", r"P\B") for pattern in _DURATIONS.values()}
 
-#: For each escape, these character classes match a subset and a superset of what it matches in Python.
+#: For each escape, these tables give a superset and a subset of the characters that it matches in Python.
 _AT_LEAST = {
     r"\d": "0-9\u0660-\U0010ffff",
     r"\w": "0-9A-Z_a-z\xaa-\U0010ffff",
@@ -127,7 +127,7 @@ def translate_pattern(schema: dict[str, Any], *, python_re: bool) -> None:
     if "pattern" in schema and RULES not in schema:
         schema[RULES] = {"kind": "pattern", "pattern": schema["pattern"]}
         pattern = schema.pop("pattern")
-        # JSON Schema has no classes within classes, such as [[:alpha:]], and no operations on classes.
+        # Drop a pattern with nested classes ([[:alpha:]]) or operations on classes, which JSON Schema lacks.
         if not any(_NESTED_CLASS.match(token) for token in _ESCAPE_CLASS_OR_END.findall(pattern)):
             schema["pattern"] = _ESCAPE_CLASS_OR_END.sub(translate, pattern)
 

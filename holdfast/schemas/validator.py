@@ -17,7 +17,8 @@ from holdfast.schemas.documents import parse, refused, subschemas
 from holdfast.schemas.scalars import COMBINED, DECIMAL, DECIMAL_OR_NAN
 from holdfast.schemas.unions import NO_MEMBER, replace_unions
 
-#: Only up to both limits is it cheap to count a value's structure without the contents of its strings.
+#: A value that seems too costly is counted again without the contents of its strings. That second count is
+#: cheap enough only within both of these limits.
 _MAX_RECOUNTED_BYTES, _MAX_RECOUNTED_QUOTES = 1 << 20, 200_000
 _MAX_TEXT = 200
 _UNREADABLE = (msgspec.DecodeError, ValueError, RecursionError)
@@ -116,7 +117,8 @@ class Validator:
             steps = self.cost.recounted_steps(value)
         if steps > MAX_STEPS:
             return _TOO_COSTLY
-        with CollectorPause():  # Collections would take most of the time of decoding a large value.
+        # Garbage collection would otherwise take most of the time of decoding a large value.
+        with CollectorPause():
             try:
                 return self._check_json(value, steps, thorough)
             except jsonschema_rs.ValidationError as error:

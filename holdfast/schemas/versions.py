@@ -82,7 +82,7 @@ class Proposal:
         if refuses := bool(new_values) and not latest.warn_only:
             earlier += f", which may refuse its records ({_named(new_values)}),"
         if refuses and not conflict:
-            # Go back: the newer version refuses the caller's records, and this one suits all callers.
+            # Go back to the earlier version, which suits all callers, as the newer one refuses this caller.
             return Plan(self.text, [f"{earlier} is replaced", *warnings])
         return Plan(None, [f"{earlier} stays in place with its mode; use force to go back"])
 
@@ -103,7 +103,8 @@ class Proposal:
                 "place; when no client of 0.5 sets it any more, set it once with force to get today's rules"
             )
             return Plan(latest.document, [hint] if normal_form(parse(latest.document)) != self._rules else [])
-        # A known text makes no new version, or two releases that start in turn would use up all versions.
+        # Reuse the latest version if any version has this text. Otherwise two releases of a program that
+        # start in turn would each add a version, until the limit is reached.
         is_known = self._stable(self.text) in (self._stable(each.document) for each in versions)
         return Plan(latest.document) if is_known else Plan(self.text, is_cosmetic=True)
 

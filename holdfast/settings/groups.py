@@ -10,7 +10,8 @@ _DAY = 86_400
 DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
 #: The default and the maximum for a group with tenants or a filter, which has to read far ahead.
 MAX_UNACKED_FAR = 1_000_000
-#: The bounds of the ack timeout. Heartbeats take a third of it, so jitter would break a shorter timeout.
+#: The bounds of the ack timeout, in seconds. A heartbeat is sent every third of the timeout, so jitter would
+#: make leases expire under a shorter one.
 ACK_TIMEOUT_BOUNDS = (5, _DAY)
 
 _SETTINGS = (
@@ -196,6 +197,6 @@ _SETTINGS = (
     ),
 )
 GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
-#: The wire has two fields for each rate: the records in NAME, and the period in NAME_seconds.
+#: The names of the rate settings. On the wire, each has a count in NAME and a period in NAME_seconds.
 RATES = tuple(each.name for each in _SETTINGS if isinstance(each.unit, units.Rate))
 RETRY_SETTINGS = {each.name.removeprefix("retry."): each for each in _SETTINGS if "." in each.name}

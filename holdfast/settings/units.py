@@ -227,7 +227,7 @@ class Filter(Unit):
 
     def parse(self, text: str) -> Any:
         if not text.strip():
-            # An unset variable of the shell must not remove a filter.
+            # Refuse empty text, so that an unset shell variable cannot remove a filter by accident.
             raise ValueError("is empty; to have no filter, give 'none'")
         return text.strip()
 

@@ -18,7 +18,8 @@ def read_field(message: Any, path: str) -> Any:
 def write_field(message: Any, path: str, content: Any) -> None:
     """Set a field that is absent so far."""
     holder, name = _holder(message, path)
-    holder.SetInParent()  # An empty list of exclusions differs from an absent one.
+    # Mark the parent as present, because an empty list of exclusions differs from an absent list.
+    holder.SetInParent()
     if isinstance(content, list | tuple):
         getattr(holder, name).extend(content)
     else:

@@ -246,7 +246,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             await cancel(self._relays)
             await asyncio.gather(*[each.task for each in self._running.values()], return_exceptions=True)
             if self._client.lifespan is not None:
-                # A web application has closed the client by now. Reopen it, as the lifespan may need it.
+                # A web application may have closed the client. Reopen it, because the lifespan may need it.
                 await self._client.start()
 
     def wrap(self, app: Callable[..., Awaitable[None]]) -> Callable[[Any, Any, Any], Awaitable[None]]:
@@ -328,7 +328,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     def _include_handlers(self) -> None:
         """Include the handlers of the client that are not included yet."""
         if self._lifespan is None:
-            return  # The lifespan may still create their topics.
+            return  # Wait until the lifespan has opened, because it may create the handlers' topics.
         included = [handler for _, handler in self._included]
         for handler in self._stand_in.handlers:
             if handler not in included:

@@ -108,7 +108,7 @@ def _in_savepoints(_: object) -> Iterator[None]:
     shared = open_transactions()
     with ExitStack() as stack:
         for connection in shared:
-            # Drop the callbacks afterwards, or the test could run them again. Django's helper keeps them.
+            # Django's helper runs the callbacks but keeps them. Drop them, or the test could run them again.
             stack.callback(_drop_callbacks, connection, len(connection.run_on_commit))
             stack.enter_context(TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True))
         for connection in shared:

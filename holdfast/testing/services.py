@@ -119,7 +119,7 @@ class LocalEngine:
             peers=(),
             accepting_writes=True,
             pending_proposals=0,
-            # The level gets a time to rise, or calls would wait in real time for a higher level.
+            # Report when the level rises, or a call that needs a higher level would wait in real time.
             level=LevelStatus(level, LATEST, rises_at_us=self.stamp_us() if level < LATEST else 0),
         )
 
@@ -174,7 +174,7 @@ class LocalNode:
         # Chunks are read synchronously, because a test expects all deliveries after it has settled.
         broker.store.chunks = lru_cache(maxsize=64)(broker.read_chunk)
         node.groups = _LocalGroups(broker, engine.bridge, topology)
-        # A delayed or refused publish waits in real time, so real time must also refresh the backlog.
+        # A delayed or refused publish waits in real time, so the backlog must be refreshed in real time too.
         node.intake.backlogs.clock = _BothTimes(clock)
         self.services = NodeServices(node, open_bucket=lambda url: broker.bucket)
         self._interval_s = settings.maintenance.interval_ms / 1000

@@ -22,7 +22,7 @@ _PAUSES = {
 def lost_majority_advice(emptied: Set[str], voters: Set[str]) -> str:
     """Return what to do when so many voters have lost their data that the others are no majority."""
     lost, kept = (", ".join(sorted(names)) for names in (emptied, voters - emptied))
-    # Every majority includes a broker from any half of the voters, so any half holds every commit.
+    # Every majority overlaps any half of the voters, so no commit is lost if at least half keep their data.
     records = "keeps all records" if len(emptied) * 2 <= len(voters) else "may lose the newest records"
     where = kept if len(voters - emptied) == 1 else "the broker with the longest log"
     return (

@@ -28,7 +28,7 @@ _MARKS = (
 _FOREIGN = (
     (b"PK\x03\x04", "an Excel workbook or a zip archive: save the sheet as CSV, or unpack it"),
     (b"\xd0\xcf\x11\xe0", "an old Excel workbook: save the sheet as CSV"),
-    # Text can begin with PAR1 too. In Parquet, a Thrift structure with an integer as its first field follows.
+    # Text can begin with PAR1 too, so the next byte is checked. In Parquet, it starts a Thrift integer field.
     (b"PAR1\x15", "a Parquet file: write it as NDJSON or CSV"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd: pipe it in, zstd -dc FILE | holdfast ..."),
 )

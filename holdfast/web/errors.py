@@ -143,7 +143,7 @@ def _ask_to_reconnect(request: Request, error: HoldfastError) -> Response:
     event = format_sse_event(
         data_str=json.dumps({"error": describe(error)}),
         event="error",
-        # Repeat the caller's id, because by the standard a first event without an id clears its position.
+        # Repeat the caller's id, or an EventSource would forget its position at this event.
         id=request.headers.get("last-event-id"),
         retry=max(1000, error.retry_after_ms),
     )

@@ -10,7 +10,7 @@ from fastapi import Request
 from holdfast.errors import InvalidArgumentError
 from holdfast.web.refusals import check_limit
 
-#: The limit is twice that of a record by default. It is needed because showing a form multiplies its size.
+#: A form is limited to twice a record's default size, because showing it again takes many times its size.
 MAX_FORM_BYTES = 2 << 20
 _MAX_FIELDS = 100
 #: Unquoting takes many times the memory of its input, so it works on pieces, cut between escapes.

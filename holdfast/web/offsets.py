@@ -22,7 +22,7 @@ def format_offsets(offsets: Mapping[int, int]) -> str:
     """
     if len(offsets) <= _MAX_READABLE:
         return ",".join([f"{partition}:{offset}" for partition, offset in offsets.items()])
-    # Offsets are stored plus one, so that zero can stand for a partition that is not read.
+    # One is added to each offset, so that zero can stand for a partition that is not read.
     numbers = [offsets.get(partition, -1) + 1 for partition in range(max(offsets) + 1)]
     packed = struct.pack(f"<{len(numbers)}Q", *numbers)
     # Bytes are grouped by significance, because the similar high bytes then compress well.

@@ -66,14 +66,14 @@ class PathPrefix:
         try:
             prefix = self._configured or parse_prefix(forwarded, "X-Forwarded-Prefix")
         except InvalidArgumentError as error:
-            # The API has no links and works below any prefix, so the request goes on.
+            # Serve the request without a prefix, because the API has no links and works below any prefix.
             if self._log_limit.allows(time.monotonic()):
                 logger.warning("ignored a header: %s", error)
             prefix = ""
         if self._configured and f"{scope['path']}/".startswith(f"{prefix}/"):
             scope = {**scope, "path": scope["path"].removeprefix(prefix) or "/"}
         if scope["path"] == "/openapi.json":
-            # FastAPI names this path as the server of the API.
+            # FastAPI writes `root_path` into the OpenAPI description as the server's URL.
             scope = {**scope, "root_path": prefix}
 
         async def send_with_prefix(message: Message) -> None:

@@ -14,7 +14,7 @@ from fastapi import FastAPI
 from holdfast.errors import ConfigurationError, PortInUseError
 from holdfast.web.certificate import RenewedCertificate
 
-#: The limit of connections beside the open streams. Beyond it, uvicorn answers 503 and logs a warning.
+#: The limit of connections in addition to the open streams. Beyond it, uvicorn answers 503 and logs that.
 _MAX_CONNECTIONS = 2048
 _SHUTDOWN_SECONDS = 10
 #: This exceeds the 60 s for which load balancers keep an idle connection. A shorter time causes 502 errors.

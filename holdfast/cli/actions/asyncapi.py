@@ -20,7 +20,7 @@ from holdfast.schemas.python_types import document_of
 
 _ANY_VALUE = {"name": "Value", "contentType": "application/octet-stream", "summary": "No type is declared."}
 _TEXT = {"name": "Text", "contentType": "text/plain", "payload": {"type": "string"}}
-#: A union's own rules would be lost if its members became separate messages.
+#: A union is split into separate messages only if it has no other keywords, whose rules would be lost.
 _BARE_UNION = {"anyOf", "oneOf", "discriminator", "title", "description", "$defs", "$comment", "$schema"}
 _NO_TEXT_IN_YAML_1_1 = re.compile(r"y|n|yes|no|on|off|[-+]?\d.*", re.IGNORECASE)
 
@@ -108,7 +108,7 @@ class Document:
                 "action": "receive",
                 "channel": {"$ref": f"#/channels/{self._channel_ids[topic]}"},
                 "summary": f"The group `{group}` reads this topic.",
-                # Viewers read descriptions as Markdown, which would garble a filter.
+                # The options go here and not into a description, whose Markdown would garble a filter.
                 "x-group": {"name": group}
                 | {
                     key: getattr(value, "text", value)
@@ -136,7 +136,8 @@ class Document:
         elif kind in (str, str | None):
             yield _TEXT
         else:
-            # A union's schema requires the tags, so its members would differ from the same types alone.
+            # Describe each type of a union separately. The union's schema makes the tags required, so the
+            # same type would otherwise get a different schema here than in a handler of its own.
             shapes = handler.shapes
             try:
                 for each in [it.kind for it in shapes] if all(it.fields for it in shapes) else [kind]:

@@ -43,7 +43,7 @@ async def wait_until_ready(
         try:
             view = await bus.cluster_health(readiness=True, timeout=_ANSWER_S)
         except (UnavailableError, UnauthenticatedError, PermissionDeniedError) as error:
-            # A refusal may pass, because a broker learns of tokens and grants while it catches up.
+            # Retry after a refusal too, because a broker that is catching up may not know the token yet.
             if time.monotonic() >= deadline:
                 raise
             is_silent = "addresses" in error.metadata

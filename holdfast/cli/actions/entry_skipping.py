@@ -16,7 +16,7 @@ from holdfast.common.flushing import flush_directory, flush_file
 from holdfast.common.ownership import inherit_owner
 from holdfast.errors import FailedPreconditionError, StorageError
 
-#: The terminal shows so many later entries, and so many characters of an operation. The file has all.
+#: The terminal shows at most this many later entries, and characters of an operation. The file is not cut.
 _SHOWN_ENTRIES, _SHOWN_CHARACTERS = 20, 300
 
 
@@ -26,7 +26,7 @@ def check_others(addresses: Mapping[str, str], node_id: str, index: int) -> None
         info = asyncio.run(ask_broker(other, addresses[other])) if addresses[other] else None
         if info is None:
             note(f"warning: {other} could not be asked. Check that it has not applied entry {index}")
-        elif not info.last_log_index:  # A caller without credentials is told no indexes.
+        elif not info.last_log_index:  # A broker hides its indexes from a caller without credentials.
             raise FailedPreconditionError(
                 f"{other} runs, but tells only a caller with credentials whether it has applied entry "
                 f"{index}; use a context that has them. Nothing was changed"

@@ -88,7 +88,7 @@ async def export_records(
     assert isinstance(request.topic, str), "an export has one topic"
     count = copies = 0
     lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
-    # Every line has the number, so that any part of an export can be imported.
+    # Every line holds the number of partitions, so that any part of an export can be imported.
     about = {"partitions": (await bus.topic(request.topic)).partitions}
     async with aclosing(replay(bus, request, bar)) as records:
         async for record in records:
@@ -152,7 +152,7 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
                 yield file
             file.flush()
             flush_file(file.fileno())
-        # An export can take hours, and a rename would replace a file that has appeared since.
+        # Check again, because a file may have appeared during a long export, and the rename would replace it.
         _check_absent(path)
         unfinished.rename(path)
     finally:

@@ -57,7 +57,7 @@ class _Placement:
 
     def check(self, events: Iterable[Event]) -> None:
         """Read ahead through an export that may name a partition that the topic lacks."""
-        # The import itself reports a malformed line, after it has published the records before that line.
+        # Ignore a malformed line here. The import reports it after publishing the records before it.
         with suppress(InvalidArgumentError):
             for event in events:
                 if self._by_key(event) or 0 < event.exported_partitions <= self._partitions:
@@ -77,7 +77,8 @@ class _Placement:
         if not self._checked and event.exported_partitions > self._partitions:
             raise self._refusal(event, f"the export has {event.exported_partitions} partitions")
         if not self._checked and self._wanted is None and (event.partition or 0) >= self._partitions:
-            # Earlier records are published by now. A key stays together, as it has one partition.
+            # It is too late to refuse, because earlier records are already published. Placing by key splits
+            # no key, because all records of a key come from the same exported partition.
             self._note(
                 "missing",
                 f"line {event.line} is of partition {event.partition}, which {self._topic} lacks, so the "

@@ -46,7 +46,8 @@ def still_to_remove(status: ClusterInfo, node_ids: Collection[str]) -> list[str]
             f"without {', '.join(leaving)} no broker would vote; a cluster needs one. Nothing was changed"
         )
     away = [member.node_id for member in staying if not member.connected]
-    # A caller without credentials is told of nobody that is connected; the leader will refuse that caller.
+    # To a caller without credentials, no member appears connected. The check is skipped in that case, because
+    # the leader refuses such a caller anyway.
     if leaving and len(away) * 2 >= len(staying) and any(member.connected for member in status.members):
         raise FailedPreconditionError(
             f"without {', '.join(leaving)} the cluster has no majority that is up: {', '.join(away)} cannot "
@@ -63,7 +64,8 @@ def still_to_add(status: ClusterInfo, brokers: Addresses) -> Addresses:
     """
     for member in status.members:
         given = brokers.get(member.node_id)
-        # A broker reports its own addresses once it is a member, so one of the two may have changed.
+        # A member reports its own addresses, so one of them may differ from the given address. The name
+        # counts as taken by another broker only if both addresses differ.
         if given is not None and given[0] != member.client_address and given[1] != member.peer_address:
             raise BrokerExistsError(
                 f"{member.node_id} is a member of this cluster, at {member.client_address}; give the new "

@@ -12,7 +12,8 @@ from holdfast.cli.output.printing import note
 from holdfast.errors import HoldfastError
 
 _ANSWER_SECONDS = 2.0
-#: This must be well below the time for which a broker waits for a handshake.
+#: A connection that stays open this long counts as a running broker. The time must be well below the broker's
+#: handshake timeout, after which the broker itself closes the connection.
 _HANG_UP_SECONDS = 2.0
 
 
@@ -76,9 +77,10 @@ def _check_sibling(node_id: str, info: holdfast.ClusterInfo | None, history: str
     if info is not None and info.history not in ("", history):
         return f"{node_id} belongs to a promoted cluster already; start this broker as it is, and it follows"
     if info is not None and info.leader_id:
-        # The stopped standby may be cut off alone, or may have missed a switch to its own site.
+        # A leader can exist if only this standby was cut off, or if it missed a switch to its own site.
         return f"the cluster still works: {node_id} has the leader {info.leader_id}"
-    if info is None or not info.last_log_index:  # A caller without credentials is told no indexes.
+    # A broker hides its indexes from a caller without credentials, so such an answer tells nothing.
+    if info is None or not info.last_log_index:
         note(f"warning: {node_id} could not be asked. Check that it was not promoted, and has no longer log")
     elif info.last_log_index > last_index:
         return (

@@ -93,7 +93,7 @@ async def publish_all(bus: Client, topic: str, source: Source, options: PublishO
     feed = Feed(islice(source.events, options.skip, None))
     with ProgressBar(source.name) as bar:
         try:
-            # The next portion is read and parsed meanwhile.
+            # The feed reads and parses the next portion while this one is published.
             async for portion in feed:
                 published.add(await appender.append(portion))
                 if portion[0].idempotency_key is not None:

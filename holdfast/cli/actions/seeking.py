@@ -27,12 +27,13 @@ async def seek_topics(
         topics: the topics to move in. Without any, the group moves in all its topics.
     """
     if not topics and isinstance(to, holdfast.Cut):
-        # Brokers that know cuts check all topics before they move the group in any of them.
+        # One call is enough, because the brokers check all topics before they move the group in any.
         return await bus.seek_group(group, None, to, timeout=timeout)
     if not topics:
         topics = await _topics_of(bus, group, timeout)
     elif len(topics) > 1:
-        for topic in topics:  # A misspelt name must not leave the group half moved.
+        # Look up all topics first, so that a misspelt name cannot leave the group half moved.
+        for topic in topics:
             await bus.topic(topic, timeout=timeout)
     for done, topic in enumerate(topics):
         try:

@@ -32,7 +32,7 @@ async def print_table_of(bus: holdfast.Client, topic: str, key: str | None, *, f
             await stack.enter_async_context(table)
         finally:
             await cancel([showing])
-        # Nothing is awaited from here to the last row, so the changes begin exactly behind the rows.
+        # Nothing is awaited until the rows are printed, so the changes neither miss nor repeat an update.
         changes = table.changes()
         if key is not None and key not in table and not follow:
             raise FailedPreconditionError(f"key {key!r} has no value in topic {topic!r}")

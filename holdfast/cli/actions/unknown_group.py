@@ -12,7 +12,8 @@ from holdfast.errors import HoldfastError, UnknownGroupError
 async def note_unknown_group(bus: holdfast.Client, name: str | None) -> None:
     """Say that a group does not exist, because its name may be misspelt."""
     if name:
-        with suppress(HoldfastError):  # The command may need fewer grants than this look.
+        # Ignore errors, because this lookup may need a grant that the command itself does not need.
+        with suppress(HoldfastError):
             try:
                 await bus.group(name)
             except UnknownGroupError:

@@ -55,7 +55,8 @@ async def plan_grants(
                 "the worker may not change its group, so its handler's retry and dead_letter will have no "
                 f"effect: put them into the set-up file, or run `{allow}`"
             )
-    # A member needs a grant on each whole pattern, and a grant has neither exceptions nor the wildcard `?`.
+    # Grants support neither exclusions nor the wildcard `?`, so a grant that covers a group's pattern can
+    # allow more topics than the group reads.
     excess = list(definition.exclude or ()) if definition is not None and definition.patterns else []
     excess += [f"all of {name.replace('?', '*')}" for name in topics if "?" in name]
     if excess:

@@ -118,7 +118,8 @@ def disallow(session: Session, identity: Identity, action: Action, pattern: Patt
         await bus.disallow(identity, _action(action), pattern, timeout=session.timeout)
         if any((grant.action, grant.pattern) == (action, pattern) for grant in before):
             return before, True, ""
-        # The brokers' settings may still allow the action, and no command can change those.
+        # There was no such grant. Tell the user if the action is still allowed, for example by the brokers'
+        # settings, which no command can change.
         left = await bus.check_access(identity, _action(action), pattern, timeout=session.timeout)
         return before, False, f". {left.explanation}" if left.allowed else ""
 
@@ -205,7 +206,7 @@ def create_token(
             Result({"token": token, "id": found.id, "identity": identity}, token).print()
             sys.stdout.flush()
         except OSError:
-            # The token could not be written, for example to a full disk, so nobody can use it.
+            # Revoke the token, because nobody has received it (for example, the disk was full).
             await bus.revoke_token(found.id, timeout=session.timeout)
             raise
         return found.id

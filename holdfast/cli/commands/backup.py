@@ -320,7 +320,7 @@ def restore(
 
     def ask(gaps: Sequence[ArchiveGap]) -> None:
         progress.clear()
-        # A restore does not change the backup, so a script needs only --skip-damaged and not --yes.
+        # Ask only at a terminal. A script needs no --yes, because a restore does not change the backup.
         if not yes and sys.stdin.isatty():
             for line in describe_ranges(gaps):
                 note(f"missing or damaged in the backup: {line}")

@@ -37,7 +37,7 @@ _KEEP_DATA = "keep its data directory until `holdfast export-lost` has saved the
 _QUIET_S = 5.0
 #: The command stops waiting for a new broker that the leader has not reached for this many seconds.
 _UNREACHABLE_S = 10.0
-#: A standby with less lag than this has caught up. A distant standby of a busy cluster never reaches 0.
+#: A standby counts as caught up below this lag, because the lag of a distant standby may never reach 0.
 _CAUGHT_UP_S = 1.0
 
 NewBroker = Annotated[
@@ -164,7 +164,8 @@ def remove(
         leaving = still_to_remove(status, brokers)
         for node_id in dict.fromkeys(brokers):
             if node_id not in leaving:
-                # The status also shows removals that are not committed. The leader answers after the commit.
+                # The status can show a removal that is not committed yet. Repeat the call, because the leader
+                # answers it only after the commit.
                 with suppress(UnknownBrokerError):
                     bus.remove_broker(node_id)
                 note(f"{node_id} was removed already")

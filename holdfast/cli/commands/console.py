@@ -115,10 +115,11 @@ def console(
     elif host not in _LOOPBACK and tls_cert is None:
         note("warning: tokens reach the console in plain text; use --tls-cert, or a proxy with HTTPS")
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    # After its shutdown, uvicorn raises the signal again. A stop on request is a success.
+    # After its shutdown, uvicorn raises SIGTERM again. Turn the signal into a KeyboardInterrupt, which is
+    # suppressed below, so that the command exits with status 0.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if tls_cert is not None and hasattr(signal, "SIGHUP"):
-        # Renewal scripts send SIGHUP, and the server finds the new files by itself.
+        # Ignore the SIGHUP that renewal scripts send, because the server finds the new files by itself.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with server.listen(host, port) as listener, suppress(KeyboardInterrupt):
         url = _url(host, listener.getsockname()[1], https=tls_cert is not None)

@@ -195,9 +195,10 @@ def discard(
 
     if not yes and not dry_run:
         count = 1
-        if sys.stdin.isatty():  # Without a terminal, the confirmation fails before it shows the count.
+        # Count only at a terminal, because elsewhere the confirmation fails without showing the count.
+        if sys.stdin.isatty():
             count = session.call(lambda bus: count_letters(bus, topic, chosen, limit))
-            limit = count  # The user does not confirm dead letters that arrive later.
+            limit = count  # Do not discard more dead letters than the user has confirmed.
         if not count:
             return Result({"matched": 0, "discarded": 0}, notes=[f"{topic} has no such dead letters"])
         question = f"Discard {counted(count, 'dead letter')} of {topic} permanently?"

@@ -12,7 +12,7 @@ from holdfast.cli.output.results import Result
 if TYPE_CHECKING:
     from holdfast.operations.findings import Finding
 
-#: Status 2 means wrong usage in every command.
+#: Warnings exit with 3, because status 2 means wrong usage in every command.
 _EXIT_STATUS = {"good": 0, "bad": 1, "warn": 3}
 _LABELS = {"bad": "error", "warn": "warning"}
 _MAX_OF_A_KIND = 50

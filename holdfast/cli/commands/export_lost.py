@@ -126,7 +126,7 @@ class _Downloads:
         from holdfast.cluster.state.archive_ops import expect_location
         from holdfast.storage import archive, chunks, partitions, rewrites
 
-        # After an outage, each further request would only wait for its timeout.
+        # Send no more requests once the archive is unreachable, because each would wait for its timeout.
         if not (cause := self._outage):
             url, name = expect_location(self._r).url, archive.object_of(self._r, chunk).name
             try:

@@ -164,7 +164,8 @@ async def _update(bus: Client, name: str, changes: dict[str, Any], timeout: floa
 def _parse(given: dict[str, Any], backoff: str | None) -> dict[str, Any]:
     """Return the settings that were given, by their names in Python."""
     values = parse_options(GROUP_SETTINGS.values(), given)
-    # A group needs a source, so without a pattern "none" can only be a topic's name.
+    # `--topic none` clears the topics only if a pattern is given. Otherwise the group would have nothing to
+    # read, so "none" is taken as a topic's name.
     if given["topics"] == ["none"] and given["patterns"]:
         values["topics"] = ()
     if backoff is not None:

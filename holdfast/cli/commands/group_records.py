@@ -23,7 +23,7 @@ Replay = Annotated[
         "--replay", metavar="REPLAY", help="Use the records of this named replay instead of the live records."
     ),
 ]
-#: The key and the tenant cost a read for each record, so only this many records show them.
+#: Only this many records are shown with their key and tenant, because each record costs a read.
 _LABELLED = 100
 _NAME_RECORDS = "name records by --topic, --partition and --offset, by their places, or all by --all."
 

@@ -188,7 +188,8 @@ def publish(
     with open_source(values or [], file, kind, fields, Reading(encoding, layout)) as source:
 
         async def send(bus: Client) -> None:
-            # Older brokers have no schemas, and publishing deals with a missing topic.
+            # Go on without a schema if the brokers are too old for schemas, or if the topic is missing. The
+            # publish below handles a missing topic.
             with suppress(FailedPreconditionError, UnknownTopicError):
                 if source.is_csv and (info := await bus.schema(topic, timeout=timeout)):
                     source.schema = info.document

@@ -135,7 +135,7 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool) -> Result:
                 "production. To rehearse, restore a backup. If the active site is lost and this directory "
                 "has replaced the original, add --moved. Nothing was changed"
             )
-        # A snapshot of a whole disk looks exactly like the original, so every promotion warns.
+        # Always warn, because `is_copy` cannot tell a snapshot of a whole disk from the original.
         note("to rehearse, restore a backup: a promoted snapshot of a standby's disk can stop production")
         with store.read() as reader:
             plan = promotion.plan(reader, node_id)

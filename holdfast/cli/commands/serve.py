@@ -109,7 +109,8 @@ def serve(
 
         run(settings)
     except (ConfigurationError, DataDirectoryError) as error:
-        # A special status stops systemd from restarting the broker. Scripts still expect status 1.
+        # Under systemd, exit with a special status that prevents a useless restart. Elsewhere, keep the
+        # status 1 that scripts expect.
         if not systemd.is_supervised() or systemd.is_transient(error):
             raise
         report(error, as_json=wants_json())

@@ -110,7 +110,7 @@ def compact(session: Session, name: Topic) -> Result:
 @command(app, "delete")
 def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
     """Delete a topic, its records, and all groups' positions in it."""
-    if yes or sys.stdin.isatty():  # Otherwise the confirmation fails, and nothing is deleted.
+    if yes or sys.stdin.isatty():  # Skip the lookup if the confirmation below is bound to fail.
         session.call(lambda bus: _note_affected_groups(bus, name, session.timeout))
     what = f"{name} with all its records"
     confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")

@@ -68,7 +68,7 @@ def export_topic(
 
     export = export_records
     if file_format == "parquet":
-        # On a pipe, a failed export would end with Parquet's footer and look complete.
+        # Parquet is not written to a pipe, where a failed export would get a footer and look complete.
         if file is None or file.suffix == ".gz":
             raise typer.BadParameter("Parquet needs --file, with a name that does not end in .gz.")
         export = partial(export_parquet, as_json=values == "json")

@@ -124,7 +124,7 @@ async def _with_copies(
         for place in (*(each.redriven_as for each in event.groups), *copies):
             if place is not None and place not in seen and len(found) < len(events) + _MAX_EVENTS:
                 seen.add(place)
-                # The route's line names the copy even if the caller may not read the copy's topic.
+                # Skip a copy that the caller may not read. The line about the route still names that copy.
                 with suppress(PermissionDeniedError, UnauthenticatedError):
                     found.append(await bus.find_record(*place, timeout=timeout))
     return found

@@ -7,7 +7,7 @@ from typing import Any, overload
 
 from typer.core import TyperCommand
 
-#: No option begins with a digit.
+#: Matches a negative number, which is always a value because no option begins with a digit.
 _NUMBER = re.compile(r"-\.?\d")
 
 

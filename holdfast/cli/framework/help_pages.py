@@ -21,7 +21,7 @@ _MAX_NAME = 24
 
 def use_help_pages(command: Any) -> None:
     """Make a command and its subcommands print these pages."""
-    # Typer builds the commands itself, and most of them take no class.
+    # The method is replaced, because Typer builds the commands and accepts no custom class for most of them.
     command.format_help = _print_page
     for inner in getattr(command, "commands", {}).values():
         use_help_pages(inner)

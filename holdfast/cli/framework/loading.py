@@ -36,7 +36,7 @@ def load_client(target: str) -> holdfast.Client | holdfast.SyncClient:
         except holdfast.HoldfastError:
             raise
         except Exception as error:
-            traceback.print_exc()  # The fault is in the user's code, so the user needs its place.
+            traceback.print_exc()  # The fault is in the user's code, so the user needs the traceback.
             raise typer.BadParameter(f"calling {target} failed: {error!r}") from error
     if not isinstance(found, holdfast.Client | holdfast.SyncClient):
         raise typer.BadParameter(

@@ -24,7 +24,7 @@ DEFAULT_ENDPOINTS = ",".join(LOCAL)
 _NOT_GIVEN = ""
 #: The value of ``--context``, which may stand before the command or behind it.
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
-#: The value of ``--endpoint``, by which a confirmation names the cluster.
+#: The value of ``--endpoint``. A confirmation prompt uses it to name the cluster.
 ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
 
 

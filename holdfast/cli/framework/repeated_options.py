@@ -15,7 +15,7 @@ def warn_of_repeats(command: Any) -> None:
     for param in command.params:
         takes_choice = isinstance(param, TyperOption) and (not param.is_flag or param.secondary_opts)
         if takes_choice and not param.multiple and not param.count:
-            # Typer builds the options itself, and takes no class for them.
+            # The class is replaced, because Typer builds the options and accepts no custom class for them.
             param.__class__ = _SingleValueOption
     for inner in getattr(command, "commands", {}).values():
         warn_of_repeats(inner)

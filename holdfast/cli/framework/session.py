@@ -27,7 +27,7 @@ _SILENT_SECONDS = 2.5
 _AGAIN_SECONDS = 0.05
 #: If one address of a host name is silent for this long, the next one is tried in parallel.
 _NEXT_ADDRESS_SECONDS = 0.25
-#: The variable with the seconds that a script gives brokers to start.
+#: This environment variable sets how many seconds a command waits for brokers to start.
 _WAIT = "HOLDFAST_CLI_WAIT"
 _START_A_BROKER = (
     "start one (`holdfast serve`, or three: `holdfast up`) or name one "
@@ -88,7 +88,7 @@ async def _find_listener(addresses: list[str]) -> None:
     tries: dict[asyncio.Task[bool], str] = {}
     try:
         while loop.time() - began < max(_SILENT_SECONDS if tries else _REFUSED_SECONDS, wait):
-            # Behind a load balancer, the next connection to an address may lead to another broker.
+            # Connect to a silent address again, because a load balancer may then pick another broker.
             for address in addresses:
                 if countOf(tries.values(), address) < MAX_CONNECTIONS:
                     tries[loop.create_task(takes_connections(address))] = address
@@ -132,7 +132,8 @@ async def takes_connections(address: str) -> bool:
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
 
-    # asyncio's own race of a name's addresses leaks the winning socket if its caller is cancelled.
+    # The addresses of the host are tried in parallel here, because asyncio's own way of doing so leaks the
+    # connected socket if the caller is cancelled.
     async def connects(family: int, target: tuple[Any, ...]) -> bool:
         with suppress(OSError), socket.socket(family) as probe:
             probe.setblocking(False)

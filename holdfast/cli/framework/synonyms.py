@@ -21,7 +21,7 @@ def add_synonyms(command: Any) -> None:
     """Give the options of a command and its subcommands their other names, unless those are taken."""
     taken = {name for option in command.params for name in option.opts}
     times = [option for option in command.params if option.metavar in ("POSITION", "TIME")]
-    # In a command without a start, such as a seek, --to names a target and not the end of a window.
+    # Add these synonyms only if the command has a start. In a seek, --to is the target, not a window's end.
     if any(option.opts[0] in _START for option in times):
         _extend(times, (_START, _END), taken)
     _extend(command.params, _OTHERS, taken)

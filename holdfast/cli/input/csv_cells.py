@@ -52,8 +52,11 @@ class CellTypes:
         """Return a row as a JSON object."""
         row: dict[str, Any] = cells
         for name in self._decimals & cells.keys():
-            self._as_type(cells[name], "number")  # The schema takes 1.250 as text, but it needs the warning.
-        # A typed cell can bring further rules into force. Each round leaves fewer cells of text.
+            # The schema accepts a decimal as text, so this call only triggers the warning about an ambiguous
+            # number such as 1.250.
+            self._as_type(cells[name], "number")
+        # Repeat, because converting one cell can make further rules of the schema apply. The loop ends,
+        # because each round leaves fewer cells as text.
         while changes := self._changes(row, self._validator.iter_errors(row))[1]:
             row = {name: cell for name, cell in (row | changes).items() if cell is not _LEFT_OUT}
         return _encode(row)
@@ -74,7 +77,8 @@ class CellTypes:
                 elif text.strip():
                     left += 1
                 else:
-                    left, changes[name] = left + 0.001, _LEFT_OUT  # A member that takes null is better.
+                    # Omitting an empty cell has a small cost, so that a union member that accepts null wins.
+                    left, changes[name] = left + 0.001, _LEFT_OUT
             elif not path and (extra := getattr(kind, "unexpected", None)):
                 changes |= {name: _LEFT_OUT for name in extra if row[name] == ""}
                 left += sum(row[name] != "" for name in extra)
@@ -86,7 +90,8 @@ class CellTypes:
         """Return what a text can mean under the rule that has refused it."""
         if kind.name == "type":
             return [value for name in kind.types for value in self._as_type(text, name)]
-        if kind.name == "pattern" and kind.pattern in _DECIMALS:  # As a number, a decimal could lose digits.
+        # A decimal stays text, because it could lose digits as a JSON number.
+        if kind.name == "pattern" and kind.pattern in _DECIMALS:
             return [str(number) for number in self._as_type(text, "number")]
         allowed = (
             kind.options if kind.name == "enum" else [kind.expected_value] if kind.name == "const" else []
@@ -111,7 +116,7 @@ class CellTypes:
             if not match[1] or self._is_decimal_mark(match[1], text, name):
                 if name == "number":
                     return [number]
-                # A spreadsheet that writes a long id as 1.23457E+15 has lost its last digits.
+                # Refuse an exponent, because a long id written as 1.23457E+15 has lost its last digits.
                 return [int(number)] if number == int(number) and "e" not in text.lower() else []
         return []
 

@@ -12,7 +12,7 @@ from typing import Any
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.sizes import counted
 
-#: No broker accepts a record this long, so only a quote that is never closed makes such a cell.
+#: A longer cell is refused. No broker accepts such a record, so the cause is probably an unclosed quote.
 _LONGEST_CELL = 64 << 20
 #: The search for the separator reads at most this many lines. A quoted column name can span several.
 _HEADER_LINES = 100
@@ -101,7 +101,9 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
         columns.pop()  # Some programs end every line with separators.
     _check_names(columns, f"{name} line {skipped + 1}", skipped)
     rows = _rows(reader, len(columns), name, skipped)
-    if not live or len(columns) == 1:  # A single column may be a title.
+    # Read the first rows now, so that a title in place of the header is noticed before anything is published.
+    # Live input is read ahead only if it has a single column, which suggests a title.
+    if not live or len(columns) == 1:
         rows = itertools.chain(list(itertools.islice(rows, _EARLY)), rows)
     return Table(columns, rows, separator)
 

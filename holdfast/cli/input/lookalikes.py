@@ -55,7 +55,7 @@ def look_at_lines(lines: Iterator[bytes], fields: Fields, name: str) -> Iterator
         second = next(lines, None)
         alike = [] if second is None else _alike(rows, second)
         for option, text in suspects:
-            # A key that also occurs in the rows is a value, and not the name of a column.
+            # If the option's text occurs only in the first line, it is probably the name of a column.
             if any(not _among(text, row) for row in alike):
                 raise _meant(name, "CSV", option, text)
         if suspects:

@@ -72,7 +72,8 @@ def open_source(
 
 def standard_input() -> BinaryIO:
     """Open standard input apart from ``sys.stdin``, because a thread may still read it when Python exits."""
-    return open(0, "rb", closefd=False)  # Closing would wait for that thread.
+    # The descriptor stays open, because closing it would wait for that thread.
+    return open(0, "rb", closefd=False)
 
 
 def sized(stream: BinaryIO, name: str) -> Source:

@@ -55,7 +55,7 @@ class Background:
     def start(self, arguments: Sequence[str]) -> int:
         """Start ``holdfast`` with these arguments, and return where its part of the log begins."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        # The settings of the caller's shell are meant for another cluster.
+        # Drop the HOLDFAST_ variables of the caller's shell, because they are meant for another cluster.
         env = {name: value for name, value in os.environ.items() if not name.startswith("HOLDFAST_")}
         command = [sys.executable, "-m", "holdfast.cli", *arguments]
         with self.log.open("ab") as log:
@@ -64,7 +64,7 @@ class Background:
                 command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         self.pid_file.write_text(f"{process.pid} {_birth(process.pid)}\n")
-        # It is to outlive us: nobody will wait for it, and that is no leak worth a warning.
+        # The process must outlive this command. Setting a return code prevents Popen's ResourceWarning.
         process.returncode = 0
         return log_start
 
@@ -100,12 +100,12 @@ def _birth(pid: int) -> str | None:
         if not Path("/proc/self/stat").exists():
             return _birth_without_proc(pid)
         return None
-    # Field 3 is the state (a zombie has ended), field 22 the start time.
+    # The list starts at field 3 of the file, the state (Z and X have ended). Field 22 is the start time.
     return None if fields[0] in "ZX" else fields[19]
 
 
 def _birth_without_proc(pid: int) -> str | None:
-    # macOS: ps knows the second in which a process started.
+    # macOS has no /proc, but ps reports the second in which a process started.
     found = subprocess.run(
         ["ps", "-o", "lstart=", "-p", str(pid)], capture_output=True, text=True, check=False
     )

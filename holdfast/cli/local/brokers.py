@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _PORT_STEP = 10
 #: The distance from a broker's plain port to its port for certificates.
 _CERTIFICATE_PORT = 3
-#: The content of the file `members`; a crash can leave it empty.
+#: Matches the content of the file `members`, which a crash can leave empty.
 _MEMBERS = r"(n1=\S+)?"
 
 
@@ -104,7 +104,7 @@ class LocalBrokers:
     @contextmanager
     def lock(self) -> Iterator[None]:
         """Keep other runs of `up` and `down` out of the directory during the block."""
-        # Two `up` at once would start six brokers, three of which find their ports taken.
+        # Without the lock, two concurrent runs of `up` would both start brokers on the same ports.
         self.directory.mkdir(parents=True, exist_ok=True)
         with (self.directory / "lock").open("a") as file, exclusive_lock(file.fileno(), wait=True):
             yield
@@ -153,7 +153,7 @@ class LocalBrokers:
             named: list[str] = []
             for broker in self.brokers:
                 if broker.pid() is None:
-                    # The same command would fail again. If the cause may pass, the broker's own line says so.
+                    # This error is not retriable. If the cause is temporary, the quoted log line says so.
                     raise FailedPreconditionError(f"broker {broker.node_id} ended: {_why(broker)}")
                 if broker in log_starts and not broker.has_logged(" is serving: ", log_starts[broker]):
                     # Until the broker has its ports, an answer would come from another program.
@@ -185,7 +185,7 @@ def _check_own(file: Path, content: str) -> None:
 def _why(broker: LocalBroker) -> str:
     words = broker.last_words()
     if f"[{PortInUseError.reason}]" in words:
-        # The text after the semicolon names an option of `serve`, which `up` does not have.
+        # Replace the advice after the semicolon, because it names an option that only `serve` has.
         return (
             f"{words.partition(';')[0]}; if you ran `holdfast up` in another folder, those brokers still "
             "run, and `holdfast down` in that folder stops them; otherwise stop the process that uses the "

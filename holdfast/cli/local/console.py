@@ -47,7 +47,7 @@ def start_console(brokers: LocalBrokers, started: Started, timeout: float) -> st
     console = _console_of(brokers)
     with brokers.lock():
         if len(started.started) == len(brokers.brokers):
-            # A console that has outlived all its brokers may know them by other ports.
+            # All brokers are new, so restart the console, which may still use their earlier ports.
             stop([console])
         if console.pid() is None:
             log_start = console.start(arguments)
@@ -68,7 +68,7 @@ def _wait_until_logged(console: Background, line: str, since: int, timeout: floa
     deadline = time.monotonic() + timeout
     while not console.has_logged(line, since):
         if console.pid() is None:
-            # What follows the semicolon names an option of `holdfast console`.
+            # Drop the advice after the semicolon, because it names an option that `up` does not have.
             raise UnavailableError(f"{console.last_words().partition(';')[0]} (its log: {console.log})")
         if time.monotonic() > deadline:
             stop([console])

@@ -16,7 +16,7 @@ class LocalSecurity:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        #: What an administrator shows.
+        #: The folder with the administrator's certificate and key.
         self.admin = directory / "clients" / ADMIN
         #: The certificate of the authority, by which clients trust the brokers.
         self.ca = self.admin / files.CA

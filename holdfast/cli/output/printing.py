@@ -29,7 +29,7 @@ _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
 
 def to_json(value: object) -> str:
     """Return one line of JSON that is safe in a terminal. The values may be dataclasses and datetimes."""
-    # If the output is not UTF-8, other characters than ASCII are escaped. A JSON parser restores them.
+    # If the output is not UTF-8, escape all non-ASCII characters. A JSON parser restores them.
     ascii_only = not (sys.stdout.encoding or "").lower().startswith("utf")
     text = json.dumps(value, ensure_ascii=ascii_only, separators=(",", ":"), default=_json_value)
     return text if text.isprintable() else _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)

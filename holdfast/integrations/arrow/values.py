@@ -119,7 +119,7 @@ def _tuple_getter(kind: inspect.Type) -> Callable[[Any], Any] | None:
         may_be_unset = not field.required and field.default is msgspec.NODEFAULT
         if may_be_unset or not all(isinstance(member, _NATIVE) for member in members):
             return None
-    # With one name, attrgetter would return no tuple.
+    # A single field gets no getter, because attrgetter would return the bare value and not a tuple.
     return attrgetter(*(field.name for field in kind.fields)) if len(kind.fields) > 1 else None
 
 
@@ -185,7 +185,8 @@ def _for_schema(schema: pa.Schema) -> Converter:
     parsing = pyarrow.json.ParseOptions(schema, newlines_in_values=True, unexpected_field_behavior="ignore")
 
     def convert(values: list[bytes]) -> pa.Array:
-        # Check each value first: Arrow makes no row of a blank value and two of `{}{}`, which shifts rows.
+        # Check each value first. Arrow parses a blank value as no row and `{}{}` as two rows, which would
+        # shift all later rows.
         text = b"\n".join([_check_json(value) for value in values if value])
         if not text:
             return pa.nulls(len(values), pa.struct(schema))

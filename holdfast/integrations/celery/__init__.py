@@ -28,7 +28,7 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
         raise SystemExit("Holdfast does not support the pool eventlet: use --pool gevent or --pool threads")
     if str(sender.app.backend_cls or sender.app.conf.result_backend).partition(":")[0] == "rpc":
         raise SystemExit(NO_RPC_RESULTS)
-    # Celery's Mingle step tells a new worker which tasks are revoked. It runs only for listed transports.
+    # Celery's Mingle step tells a new worker which tasks are revoked, but only on transports in this set.
     Mingle.compatible_transports.add(Transport.driver_type)
     sender.app.steps["consumer"].add(WorkerStep)
 

@@ -82,7 +82,8 @@ class Broadcasts:
 
     def publish_many(self, exchange: str, keys: Sequence[str], values: Sequence[str]) -> None:
         """Send several messages in order."""
-        # In an outage this lookup raises, so no unsent record is left to delay the process's exit.
+        # Look the topic up first. In an outage this raises before any record is queued, so no unsent record
+        # delays the process's exit.
         topic = self._ensure_topic(exchange).name
         if max(map(len, values)) <= _PART_BYTES:
             self._queues.bus.publish_many(topic, values, keys)

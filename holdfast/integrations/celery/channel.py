@@ -119,7 +119,8 @@ class Channel(virtual.Channel):
         return queue in self._broadcasts.temporary or self._queues.topic(queue) in self._queues.topics()
 
     def _size(self, queue: str) -> int:
-        # kombu asks for the size at every declaration, even in a publisher that may not see the group.
+        # Report 0 instead of failing, because kombu asks for the size at every declaration, even in a
+        # publisher that has no permission on the group.
         with suppress(UnknownGroupError, PermissionDeniedError):
             return sum(
                 lag.records for lag in self._queues.bus.lag(self._queues.topic(queue), linearizable=True)
@@ -136,7 +137,8 @@ class Channel(virtual.Channel):
         return size + len(delayed)
 
     def typeof(self, exchange: str, default: str = "direct") -> Any:
-        # Publishers need not declare an exchange, and Celery never declares a Broadcast queue's exchange.
+        # Look up the type of an undeclared exchange. Publishers need not declare an exchange, and Celery
+        # never declares the exchange of a Broadcast queue.
         if exchange and exchange not in self.state.exchanges and not exchange.endswith(_CONTROL):
             default = self._undeclared.get(exchange) or self._find_type(exchange) or default
         return super().typeof(exchange, default)
@@ -187,7 +189,7 @@ class Channel(virtual.Channel):
             if is_task:
                 raise ConfigurationError(f"{problem}: name the task's queue, or start a worker for it")
             logger.warning("dropping a message, because %s", problem)
-        # A revocation must not remove a task of a chord, because the chord waits for each of its tasks.
+        # A task in a Celery group gets no id, so that no revocation removes a task that a chord waits for.
         task_id = str(headers.get("id", "")) if is_task and not headers.get("group") else None
         for queue in queues:
             self._queues.put(queue, value, at=_due_time(headers), task_id=task_id, timeout=timeout)
@@ -360,6 +362,6 @@ def _due_time(headers: dict[str, Any]) -> datetime | None:
 def _warn_of_ignored(properties: dict[str, Any], is_task: bool) -> None:
     if properties.get("priority"):
         warnings.warn("Holdfast ignores priorities: give urgent tasks a queue of their own", stacklevel=1)
-    # Celery's workers discard expired tasks themselves.
+    # Tasks need no warning, because Celery's workers discard expired tasks themselves.
     if properties.get("expiration") and not is_task:
         warnings.warn("Holdfast ignores the expiration of messages that are not tasks", stacklevel=1)

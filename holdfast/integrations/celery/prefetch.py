@@ -8,7 +8,8 @@ from collections.abc import Callable
 
 from holdfast.integrations.celery.readers import QueueReader
 
-#: Surplus tasks are released after this many seconds without progress, so a fast worker keeps them.
+#: Tasks beyond the prefetch limit are released only after this many seconds without progress. A fast worker
+#: therefore keeps them.
 _STALL_SECONDS = 0.25
 
 

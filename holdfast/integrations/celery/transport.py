@@ -31,9 +31,9 @@ _EXHAUSTED = (
     errors.OverloadedError,
     errors.UnavailableError,
 )
-#: For this long after the client's retries have failed, Celery's own retries fail at once, to save the wait.
+#: For this long after the client has given up, Celery's retries fail at once instead of waiting again.
 _RETRIES_SECONDS = 1.0
-#: The URL, time and error of each connection's last failure, which must outlive kombu's failed transport.
+#: Each connection's last failure (URL, time, error) is kept here, as kombu discards a failed transport.
 _failures: WeakKeyDictionary[Any, tuple[str, float, errors.HoldfastError]] = WeakKeyDictionary()
 
 
@@ -89,7 +89,7 @@ class Transport(virtual.Transport):
                 raise error.copy()
         with self.one_deadline():
             self.queues = TaskQueues(_options_of(self.client))
-            # Ask a broker now, for health checks: the shared client may have connected long ago.
+            # Call a broker, so that a health check fails in an outage even if the shared client is open.
             self.queues.bus.status()
         self.bindings = Bindings(self.queues)
         self.broadcasts = Broadcasts(self.queues, self.wake)
@@ -117,7 +117,7 @@ class Transport(virtual.Transport):
             return
         self._ready.set()
         if loop := self._loop:
-            # A full socket wakes the loop anyway, and a closed one has no loop to wake.
+            # Ignore errors: a full socket wakes the loop anyway, and a closed socket has no loop to wake.
             with suppress(OSError):
                 loop[2].send(b"\0")
 
@@ -137,11 +137,11 @@ class Transport(virtual.Transport):
         waker.send(b"\0")
 
     def _on_readable(self, watched: socket.socket) -> None:
-        # The socket stays readable while messages wait, so the loop can send acks between two messages.
+        # Deliver one message and leave the socket readable, so that the loop can send acks before the next.
         if not self._deliver_one():
             with suppress(BlockingIOError):
                 watched.recv(65536)
-            # `recv` may have consumed the wake-up byte of a message that has just arrived.
+            # Wake the loop again, because `recv` may have consumed the byte of a message that just arrived.
             if self._ready.is_set():
                 self._ready.clear()
                 self.wake()

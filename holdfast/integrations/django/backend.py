@@ -70,7 +70,8 @@ class Backend(BaseTaskBackend):
         if at is not None and timezone.is_naive(at):
             at = timezone.make_aware(at, timezone.get_default_timezone())
         if at is not None and self.uses_outbox:
-            call["run_after"] = at.isoformat()  # The outbox has no delays, so the worker delays the task.
+            # The outbox cannot delay a record, so the worker does that when it receives the task.
+            call["run_after"] = at.isoformat()
         value = json.dumps(call, allow_nan=False)
         if self.uses_outbox:
             publish(self.task_queues.topic(task.queue_name), value)
@@ -103,7 +104,7 @@ class Backend(BaseTaskBackend):
         """Update a frozen ``TaskResult`` as Django's own backends do, and send a signal about it."""
         for name, value in changes.items():
             object.__setattr__(result, name, value)
-        # `send_robust` only logs a receiver's error. Raising it would repeat a task that has succeeded.
+        # Use `send_robust`, which only logs a receiver's error. A raised error would repeat a finished task.
         signal.send_robust(type(self), task_result=result)
 
     def _store(self, result: Any, value: str, at: datetime | None) -> None:
@@ -115,7 +116,7 @@ class Backend(BaseTaskBackend):
         try:
             self._store(result, value, at)
         except InvalidArgumentError as error:
-            # Log the error too: if the last task is rolled back with its savepoint, nothing raises it.
+            # Log the error too, because it is never raised if a savepoint rolls back the last task.
             logger.error("task %s (%s) is not stored: %s", result.task.module_path, result.id, error)
             _latest.refusal = error
         if _latest.task_id == result.id and _latest.refusal is not None:

@@ -73,7 +73,7 @@ def import_handlers() -> None:
     bus = project_client()
     for app in apps.get_app_configs():
         if module_has_submodule(app.module, "handlers"):
-            # Add the handlers that have no client yet. isinstance is avoided: it evaluates lazy objects.
+            # Add the handlers that the client lacks. `isinstance` is avoided, as it evaluates lazy objects.
             for value in list(vars(import_module(f"{app.name}.handlers")).values()):
                 for each in (*value.stacked_on, value) if issubclass(type(value), Handler) else ():
                     if each not in bus.handlers:
@@ -85,7 +85,7 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
     if clashing := [name for name in ("batch", "prune") if options.get(name)]:
         raise ImproperlyConfigured(f"group {group}: once=True does not work with {clashing[0]}=")
     inbox, own_around = Inbox(group), options.get("around") or nullcontext
-    # `around` passes the record to the wrapper, because only the wrapper can skip the call.
+    # `around` gets the record but cannot skip the call, so it passes the record to `call` in this variable.
     current: ContextVar[Record | None] = ContextVar("record", default=None)
 
     @contextmanager
@@ -100,7 +100,7 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
     @wraps(function, updated=())
     def call(*args: Any, **kwargs: Any) -> Any:
         record = current.get()
-        current.set(None)  # A call from within the handler is an ordinary call.
+        current.set(None)  # If the handler calls itself, the inner call must bypass the inbox.
         with transaction.atomic(inbox.alias):
             if record is not None and not inbox.begin(record):
                 return None
@@ -110,7 +110,8 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
             with connections[inbox.alias].cursor() as cursor:
                 cursor.execute("SELECT 1")
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                # The worker retries this call. Undo the inbox's mark, or the retry would be skipped as done.
+                # The function returned before its work ran, so the worker will retry the record. Undo the
+                # inbox's mark, or the retry would be skipped as done.
                 transaction.set_rollback(True, inbox.alias)
             return result
 

@@ -15,7 +15,7 @@ from weakref import WeakSet
 from django.db import connections
 from django.db.backends.signals import connection_created
 
-#: Django lists only the current thread's connections, but a child inherits those of all threads.
+#: The connections of all threads, which a forked child inherits. Django lists only the current thread's.
 _connections: WeakSet[Any] = WeakSet()
 
 

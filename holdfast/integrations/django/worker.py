@@ -56,7 +56,8 @@ def task_handler(backend: Backend, queue: str, concurrency: int = 1) -> Handler[
             # Management commands often call sys.exit, and one task must not stop the worker.
             raise RuntimeError(f"the task called sys.exit({error.code!r})") from error
 
-    around = fresh_connections if backend.has_own_client else None  # The project's client does this itself.
+    # The project's client already refreshes the connections, so only another client needs this.
+    around = fresh_connections if backend.has_own_client else None
     # The prefetch is minimal, or a task could wait behind a long one while another worker is idle.
     subscribe = subscriber(
         topic, group=topic, ordering="none", concurrency=concurrency, prefetch=concurrency, around=around

@@ -109,7 +109,7 @@ def run_reloading(function: str, arguments: list[str], grace: float) -> None:
     with needs_extra("reload"):
         from watchfiles import PythonFilter, run_process  # noqa: PLC0415  (It is an extra.)
 
-    # Bytecode is not cached, because Python misses an edit that keeps a file's size and second.
+    # Do not cache bytecode: Python would miss an edit within the same second that keeps the file's size.
     os.environ["PYTHONDONTWRITEBYTECODE"] = "1"
     run_process(
         os.getcwd(),

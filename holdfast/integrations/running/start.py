@@ -75,7 +75,7 @@ class WorkerStart(ExitStack):
                 signal.signal(signal.SIGTERM, before)
 
     async def _open(self, attempt: Attempt) -> Any:
-        # The probes start only now, because gevent's patches during the program's import would break them.
+        # Start the probes only after the program's import, during which gevent's patches would break them.
         self.serve()
         warnings = LogLimit(1)
         while True:

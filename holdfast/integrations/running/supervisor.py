@@ -31,7 +31,8 @@ _REPORT, _STOP = b"?", b"!"
 _POLL_SECONDS = 0.1
 #: A process that does not answer for this long is stuck.
 _SILENT_SECONDS = 30.0
-#: The pause before a restart doubles between these bounds. It is reset after a run as long as the longest.
+#: The pause before a restart doubles between these bounds. It is reset once a process has run for longer than
+#: the upper bound.
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
 #: After the grace, a process has this many seconds to end before it is killed.
 _CLOSING_SECONDS = 60.0
@@ -111,7 +112,8 @@ class _Process:
     def close(self) -> None:
         """Kill whatever is left of the process and its children."""
         if self._channel.fileno() >= 0:
-            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group of zombies.
+            # On macOS, killing a process group that has only zombies raises PermissionError.
+            with suppress(ProcessLookupError, PermissionError):
                 _kill_group(self.popen.pid)
             self.popen.wait()
             self._channel.close()
@@ -182,7 +184,7 @@ class Supervisor:
         while running:
             for process in list(running):
                 if process.answered < math.inf:
-                    # Use the channel, because a signal after systemd's own would cancel the calls.
+                    # Send no signal: systemd may have sent one already, and a second cancels the calls.
                     process.ask(_STOP)
                 process.status = WorkerStatus(WorkerState.STOPPING)
                 if time.monotonic() >= self._kill_at:
@@ -202,7 +204,8 @@ class Supervisor:
             self._kill_at = time.monotonic() + self._grace + _CLOSING_SECONDS
         elif number:
             self._has_cancelled = True
-            # Send two different signals: a worker cancels its calls at the second, and equal ones may merge.
+            # A worker cancels its calls at its second signal. Send two different signals, because the kernel
+            # may merge two equal ones.
             self._pass_on(signal.SIGTERM)
             self._pass_on(signal.SIGINT)
 

@@ -25,7 +25,8 @@ from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
-#: Brokers report only the number of settled records above a floor, so finding each of them costs a call.
+#: A move accepts at most this many settled records above the group's floors. Brokers report only their
+#: number, so finding each of them costs a call.
 MAX_SETTLED_ABOVE = 20_000
 _AT_ONCE = 32
 _POLL_SECONDS = 0.2
@@ -116,7 +117,7 @@ async def move(bus: Client, old: str, name: str, *, timeout: float = 60.0) -> Mo
                 skipped[record.partition].append(record.offset)
     await _check_copied(bus, old, name, in_old, copied, erased, before_route)
 
-    # A group that already reads both topics is not moved, or it would forget what it has settled.
+    # Do not seek if the group already reads the new topic, or it would forget what it has settled there.
     if not definition.reads(new):
         await bus.seek_group(name, new, end)
         if first:
@@ -242,9 +243,9 @@ async def _check_copied(
     missing: dict[object, tuple[str, int, int]] = {}
     async for record in _unsettled(bus, old, name, settled, end):
         at = record.offset - settled.floors.get(record.partition, 0)
-        # Compaction may have removed a copy in favour of the copy of a later record with the same key.
+        # In a compacted topic, a later record's copy can replace an earlier one, so records count by key.
         identity = record.key if is_compacted and record.key and not record.redriven else record[:3]
-        # Routes do not copy an erasure's tombstone, but an erasure of both topics leaves one in each.
+        # Routes do not copy an erasure's tombstone, so the new topic's own tombstone counts as the copy.
         has_twin = record.key in erased and is_from_erase(record.value, record.headers)
         if has_twin or any(copied[record.partition][at : at + 1]):
             missing.pop(identity, None)

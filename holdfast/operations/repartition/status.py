@@ -88,7 +88,8 @@ async def _of_readers(bus: Client, old: str, route: RouteInfo) -> AsyncIterator[
     for other in await bus.routes():
         if other.name == route.name or not other.reads(old):
             continue
-        if other.to == route.to and is_repartitioning(other.name):  # `apply` of release 0.7 could add it.
+        # `holdfast apply` of release 0.7 could create such a second route.
+        if other.to == route.to and is_repartitioning(other.name):
             yield f"a second route doubles the records of {route.to}: {command('route delete', other.name)}"
         elif not other.reads(route.to):
             yield (
@@ -129,7 +130,7 @@ async def _of_writers(bus: Client, old: str, quiet: float) -> AsyncIterator[str]
 
 
 async def _of_delayed(bus: Client, old: str, new: str) -> AsyncIterator[str]:
-    # Each delayed record has a name, because the brokers generate one if the publisher gives none.
+    # Any delayed record can be cancelled by name, as the brokers name those that the publisher does not.
     for first in await bus.delayed(old, limit=1):
         yield (
             f"named delayed records such as {first.name!r} wait for {old}, and a cancel or a "

@@ -53,7 +53,7 @@ def decode(body: bytes, kind: type[_T], hook: Callable[[type, object], object] |
         InvalidArgumentError: the body is no JSON of this kind.
     """
     try:
-        # msgspec does not check the encoding of the parts that it returns unparsed.
+        # Check the encoding here, because msgspec does not check the parts that it returns unparsed.
         if not body.isascii():
             body.decode()
         return msgspec.json.decode(body.removeprefix(b"\xef\xbb\xbf"), type=kind, dec_hook=hook)

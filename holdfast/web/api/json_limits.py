@@ -16,7 +16,7 @@ from holdfast.web.refusals import check_limit
 
 MAX_RECORDS = 100_000
 MAX_HEADERS = 1_000_000
-#: A body may have more headers if it has this many bytes for each, so the limit grows with `--max-body`.
+#: A large body is allowed one header for this many bytes, so the limit grows with `--max-body`.
 _BYTES_PER_HEADER = 12
 #: This is far above the 64 headers of a record that brokers accept by default.
 MAX_HEADERS_OF_RECORD = 10_000

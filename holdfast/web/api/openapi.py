@@ -75,7 +75,7 @@ def describe(
     responses[429]["headers"] = _RETRY_AFTER
     extra = {} if takes is None else {"requestBody": {"required": not optional, "content": _content(takes)}}
     described = {str(status): each for status, each in responses.items()}
-    # Declaring 422 stops FastAPI from describing its own. The console answers invalid parameters with 400.
+    # Declare 422, or FastAPI would document its own 422, although the console answers such errors with 400.
     return {"responses": {422: {}}, "openapi_extra": extra | {"responses": described}}
 
 
@@ -90,7 +90,7 @@ def build(app: FastAPI) -> dict[str, Any]:
     for operations in found["paths"].values():
         for operation in operations.values():
             for parameter in operation["parameters"]:
-                # Remove `null` from the schema, because a request can only omit a parameter.
+                # Remove `null` from the schema, because a parameter can be omitted but cannot be null.
                 parameter["schema"] |= parameter["schema"].pop("anyOf", [{}])[0]
     found["components"] = {
         "schemas": _schemas,

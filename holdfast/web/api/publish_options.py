@@ -26,7 +26,8 @@ MAX_COPIED_BYTES = 64 << 20
 MAX_COPIED_HEADERS = 64 * counting.MAX_RECORDS
 
 _CREDENTIALS = ("authorization", "proxy-authorization", "cookie")
-#: Matches a preference for an empty answer. Knative sends `reply`, and treats any other body as an event.
+#: Matches a `Prefer` header that asks for an empty answer. Knative's `reply` counts too, because Knative
+#: would treat any body as a new event.
 _PREFERS_EMPTY = re.compile(r'(^|,)\s*(return\s*=\s*"?minimal"?|reply)\s*($|[,;])', re.IGNORECASE)
 
 

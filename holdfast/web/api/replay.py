@@ -189,7 +189,7 @@ def _present(request: Request, record: Record, format: str) -> Response | dict[s
         return fields_of(record)
     if format == "cloudevents":
         return respond(cloud_events.to_structured(record), cloud_events.STRUCTURED)
-    # The publisher chose the content type, so a browser must neither show nor run the value on this origin.
+    # The publisher chose the content type, so stop browsers from showing or running the value.
     headers = to_binary_headers(record) | {"content-disposition": "attachment"}
     if request.headers.get("sec-fetch-dest", "empty") != "empty":
         headers["content-type"] = "application/octet-stream"

@@ -95,7 +95,7 @@ async def _store_each(
         while len(acks) < len(records):
             acks += await _publish_some(bus, topic, unsent)
         return acks, []
-    # A transaction is built as a whole, so every copy of a header takes memory.
+    # Limit the headers, because a transaction keeps all its records and their headers in memory at once.
     check_limit("headers in a transaction", sum(len(each.headers or ()) for each in records), MAX_HEADERS)
     async with bus.transaction(refuse_partial_repeat=atomic and shares_key) as transaction:
         for record, value, is_delayed in zip(records, values, delays, strict=True):

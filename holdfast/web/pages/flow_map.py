@@ -100,7 +100,7 @@ def _lay_out(boxes: list[Box]) -> FlowMap:
     try:
         order = list(TopologicalSorter({box: box.targets for box in boxes}).static_order())[::-1]
     except CycleError:
-        # Brokers refuse cycles, but routes may have changed between two pages of their list.
+        # Brokers refuse cycles, but one can appear here if routes changed while they were being listed.
         order = boxes
     for box in order:
         for target in box.targets:

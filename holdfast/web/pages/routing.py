@@ -44,6 +44,7 @@ async def try_condition(request: Request, bus: Bus, form: Form) -> Response:
 async def _try(bus: Client, topic: str, where: str) -> tuple[RouteTrial, list[Record], list[str]]:
     condition = Condition(where)
     trial = await bus.test_route(topic, where=condition, last=_TRIED)
-    matches = partial(loop_pacer().matches, condition, failures=Failures())  # The trial reports the failures.
+    # The failures are discarded here, because the trial above already reports them.
+    matches = partial(loop_pacer().matches, condition, failures=Failures())
     newest = await read_newest(bus, await bus.topic(topic), 10, matches=matches)
     return trial, newest.records, condition.warnings

@@ -39,7 +39,7 @@ _PROGRESS_SECONDS = 0.2
 #: A search by key asks the brokers about this many records at once.
 _LOOKUPS = 8
 
-#: What the groups did with a record and their last errors, or else the error of the lookup.
+#: A record's outcome and last error in each group, or the error that made the lookup fail.
 Outcomes = tuple[FoundRecord, dict[str, str]] | HoldfastError
 
 

@@ -14,7 +14,8 @@ class MarkTime(models.Field):
 
 class _Meta:
     default_permissions = ()
-    # Django migrates every database of a project. This skips MySQL and Oracle, which would refuse the tables.
+    # Django migrates every database of a project. Requiring this feature skips MySQL and Oracle, which would
+    # refuse the tables.
     required_db_features = ["supports_partial_indexes"]
 
 

@@ -49,7 +49,8 @@ class Command(BaseCommand):
             self.stdout.write(f"Running no handlers: beside TASKS, they need the app {project.TABLES_APP}")
         backend, queues = _queues(options["backend"], options["queue"], runs_project=runs_project)
         if project.has_tables():
-            with suppress(Error), project.fresh_connections():  # If the database is down, the worker waits.
+            # Skip this check if the database is down, because the worker can wait for the database.
+            with suppress(Error), project.fresh_connections():
                 self.check_migrations()
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
