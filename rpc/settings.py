@@ -41,7 +41,7 @@ _BARE_SIZE = re.compile(r"^\s*(\w+)\s*=\s*(\d[\d.]*\s*[KMGT]i?B?)\s*(?:#.*)?$", 
 KIB = 1 << 10
 MIB = 1 << 20
 GIB = 1 << 30
-#: The data file is mapped at twice this size, which must fit into the address space of a process.
+#: The data file is mapped at twice the quota, and that map must fit into the address space of a process.
 MAX_QUOTA_BYTES = 32 << 40
 
 #: For these settings, 0 turns the feature or the wait off.
@@ -379,7 +379,8 @@ def make(values: Mapping[str, Any] | None = None, /, **more: Any) -> Settings:
     if settings.join_only:
         settings = msgspec.structs.replace(settings, join=True)
     if settings.join and settings.node_id not in settings.members:
-        # The pods of a StatefulSet share their settings, and the list of founders is not for the later ones.
+        # A joining broker ignores a list of founders that lacks it. It gets such a list because all pods of a
+        # StatefulSet share their settings.
         settings = msgspec.structs.replace(settings, members={})
     _check(settings)
     return settings
@@ -418,7 +419,7 @@ def _from_env(env: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _of_service(variable: str, text: str) -> bool:
-    # HOLDFAST_PORT by itself may be somebody's mistake for `listen`; of a Service it is a URL.
+    # Kubernetes sets HOLDFAST_PORT to a URL. Any other value is probably a user's mistake for `listen`.
     return bool(
         _SERVICE_ENV.match(variable) or (variable.endswith("_PORT") and _SERVICE_URL.match(text.lower()))
     )
@@ -513,7 +514,7 @@ def _nearest(name: str, known: Iterable[str]) -> str | None:
 
 
 def _readable(error: msgspec.ValidationError) -> str:
-    # "Expected `int`, got `str` - at `$.limits.max_headers`"
+    # msgspec's messages look like "Expected `int`, got `str` - at `$.limits.max_headers`".
     text, _, path = str(error).partition(" - at `$.")
     return f"{path.rstrip('`')}: {text}" if path else text
 

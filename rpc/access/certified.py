@@ -68,7 +68,8 @@ class CallerCertificates:
         if shown is None or not fault:
             return None
         if shown.is_broker:
-            # The client is not at fault, and its retry travels over a new connection or another broker.
+            # The error is retriable, because the client is not at fault and its retry takes another
+            # connection.
             return UnavailableError(
                 f"the certificate of the broker that forwarded this call is no longer valid: {fault}; retry"
             )

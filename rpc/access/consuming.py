@@ -72,7 +72,8 @@ def to_consume(
     row = groups.read(reader, group)
     about = None if row is None else stored(row)
     if about is not None and about.HasField("definition") and not about.implicit:
-        # Earlier releases let a group send dead letters to the audit topic if `auth.required` was off.
+        # Check stored definitions too, because earlier releases let a group send dead letters to the audit
+        # topic if `auth.required` was off.
         if about.definition.dead_letter_topic == WRITE_TRAIL.name:
             needs.append(WRITE_TRAIL)
         return needs + _to_read(about.definition)

@@ -86,8 +86,8 @@ class LetterAccess:
         need = Need("publish", "topic", target)
         enough = [need]
         if planned.route:
-            # The target's manager and the source's publishers may redrive, because they control what the
-            # target gets anyway.
+            # The target's manager and the source's publishers may also redrive, because they can already get
+            # any record into the target.
             enough += Need("manage", "topic", target), Need("publish", "topic", letter.death.topic)
         if any(map(self._policy.may, enough)):
             return None
@@ -97,7 +97,7 @@ class LetterAccess:
         return self._policy.refuse(need)
 
     def _to_read(self, letter: Letter) -> Need:
-        # A caller that may consume the dead-letter topic could replay its records anyway.
+        # This grant is enough, because it would let the caller read the letters by a replay anyway.
         whole = Need("consume", "topic", self._topic)
         if self._policy.may(whole):
             return whole

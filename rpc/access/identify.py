@@ -26,8 +26,8 @@ FORWARDED = "holdfast-forwarded-by"
 _CALLER, _KNOWN_BY, _PORT = "holdfast-caller", "holdfast-caller-known-by", "holdfast-caller-port"
 
 _TLS = Caller(port=Port.TLS)
-#: This caller is a broker without a common name that calls on its own behalf. It may ask only for public
-#: information.
+#: This stands for a broker that calls on its own behalf, and whose certificate has no common name. Such a
+#: caller may ask only for public information.
 _BROKER = Caller(port=Port.CERTIFICATE)
 #: The maximum number of cached identities.
 _CACHE_SIZE = 1_000

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 #: Open calls are checked for expired or revoked tokens and certificates at this interval.
 _LOOK_S = 0.5
-#: Once in this many checks, members' permissions are also checked against their groups' definitions.
+#: Every this many checks, one check also compares members' grants with their groups' current definitions.
 _GROUPS = 10
 
 

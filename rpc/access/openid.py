@@ -30,15 +30,14 @@ logger = logging.getLogger(__name__)
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 #: Issuers change their keys now and then. After this many seconds the cached keys are fetched again.
 _KEEP_S = 3600.0
-#: The next fetch waits at least this long after a successful fetch. The next constant applies after a
-#: failure.
+#: The next fetch waits at least this long after a success, and ``_PAUSE_AFTER_FAILURE_S`` after a failure.
 _PAUSE_S = 10.0
 _PAUSE_AFTER_FAILURE_S = 2.0
 #: The time limit of one request, and of a caller's wait for a fetch.
 _FETCH_S = 5.0
 #: The broker remembers at most this many key ids that the issuer does not publish.
 _MAX_ABSENT = 1_000
-#: Users may enter any value for these claims. The issuer says in `<claim>_verified` whether it checked it.
+#: Users can often set these claims freely. `<claim>_verified` says whether the issuer checked the value.
 _VERIFIABLE = ("email", "phone_number")
 _MAX_BYTES = 1 << 20
 #: How far the issuer's clock may be ahead or behind, in seconds.
@@ -172,7 +171,7 @@ class Issuer:
 
     def _find(self, kid: str) -> Any:
         keys = [] if self._keys is None else self._keys.keys
-        # An issuer with one key may leave out its id.
+        # A token needs no key id if its issuer has only one key.
         return next((each.key for each in keys if each.key_id == kid or (not kid and len(keys) == 1)), None)
 
     def _start_fetch(self) -> bool:

@@ -135,8 +135,8 @@ class Policy:
 
     def may(self, need: Need) -> bool:
         """Tell whether the caller may do something, by what this node knows now."""
-        # A need without an action comes from a call that lists resources. ``auth.trial`` hides nothing from
-        # such lists.
+        # A need without an action asks whether a resource appears in a list. ``auth.trial`` hides nothing
+        # from lists, so only ``refuses`` counts for such a need.
         if not (self.refuses if need.action is None else self.required):
             return need != WRITE_TRAIL
         return self.allows(CALLER.get().identity, need)
@@ -194,7 +194,7 @@ class Policy:
         identity = CALLER.get().identity
         if all(self.allows(identity, need) for need in needs):
             return []
-        if self.refuses:  # A trial must not slow down the calls that it serves.
+        if self.refuses:  # Skip this wait under `auth.trial`, which must not slow down calls.
             await self._confirmation.wait()
             await self.catch_up()
         return [need for need in needs if not self.allows(identity, need)]

@@ -24,7 +24,7 @@ _OPTIONS = (
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.ping_timeout_ms", 15_000),
     ("grpc.use_local_subchannel_pool", 1),
-    # Brokers reach each other on an internal network, which an HTTP proxy for the internet cannot reach.
+    # Ignore HTTP proxies, because a proxy for the internet cannot reach the brokers' internal network.
     ("grpc.enable_http_proxy", 0),
     # This makes gRPC find a new address of the leader's name within a second instead of thirty.
     ("grpc.dns_min_time_between_resolutions_ms", 1000),
@@ -32,8 +32,8 @@ _OPTIONS = (
     ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.max_reconnect_backoff_ms", 1_000),
 )
-#: A broker has this many seconds to accept a connection at its port for certificates. If it does not, it is
-#: assumed to have no certificate for the time in the next constant.
+#: A broker has this many seconds to accept a connection at its port for certificates. Otherwise this node
+#: assumes for ``_PLAIN_S`` that the broker has no certificate.
 _ACCEPT_S = 1.0
 _PLAIN_S = 10.0
 
@@ -75,7 +75,7 @@ class SecureChannels:
         """
         secure = at_port(via or address, Port.CERTIFICATE)
         if not self._only and not await _accepts(Address.parse(secure)):
-            # A gateway may expose only the plain port of a broker that has a certificate.
+            # Try the broker's own address too, because a gateway at `via` might expose only the plain port.
             if via and await _accepts(Address.parse(at_port(address, Port.CERTIFICATE))):
                 return await self(address)
             channel = insecure_channel(via or address)
@@ -84,8 +84,9 @@ class SecureChannels:
         files = self._certificates.current()
         options: tuple[tuple[str, int | str], ...] = _OPTIONS
         name = self._name_of(address)
-        # Certificates of other authorities may have the broker's name only as their common name, which TLS
-        # clients ignore. In that case gRPC checks the host's name instead.
+        # Have TLS check the peer's broker name only if this broker's own certificate has its name as a DNS
+        # name. Some authorities put it only in the common name, which TLS clients ignore. In that case gRPC
+        # checks the host's name instead.
         if name is not None and self._certificates.name in dns_names(files.cert):
             options = (*options, ("grpc.ssl_target_name_override", name))
         elif via:

@@ -59,8 +59,8 @@ class LinkedChannels:
         for member in self._topology.configuration.members:
             if member.client == address and member.peer and (host := self._host_of(member.node_id)):
                 name, port = Address.parse(address)
-                # Use the link's address only if clients and brokers use the same name, because two names may
-                # be on separate networks.
+                # Use the link's address only if the broker has one host name for both clients and peers,
+                # because two different names may belong to separate networks.
                 if name == Address.parse(member.peer).host and name != host:
                     return member, str(Address(host, port))
         return None, ""

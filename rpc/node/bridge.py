@@ -104,8 +104,8 @@ class EngineBridge:
         self._engine: EnginePort | None = None
         self._progress = initial
         self._last: Progress | None = None  # `close` sets this final report.
-        #: These hold the ``_watched_state`` of the engine's last report, and the last state that listeners
-        #: were notified of.
+        #: These two fields hold the ``_watched_state`` that the engine last reported, and the state that
+        #: listeners were last told.
         self._reported_state: object = None
         self._announced_state: object = None
         self._pending: dict[asyncio.Future[Completed], float] = {}
@@ -295,7 +295,7 @@ class EngineBridge:
         future: asyncio.Future[None] = self.loop.create_future()
         heapq.heappush(self._visible_waiters, (index, next(self._ticket), future))
         if self._progress.visible_index >= index:
-            # The engine reached the index after the first check, and may not have seen this waiter.
+            # Check again: the engine may have reached the index just now, without seeing this waiter.
             self._release_visible()
         try:
             async with asyncio.timeout(timeout):

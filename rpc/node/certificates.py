@@ -25,8 +25,8 @@ logger = logging.getLogger("holdfast.rpc.certificates")
 #: The broker logs a daily warning for this long before its certificate expires.
 _SOON = timedelta(days=14)
 _DAY_S = 24 * 3600.0
-#: Files that are replaced one by one do not match for a moment, so the error is logged only once it has
-#: lasted this long.
+#: While certificate files are replaced one by one, they briefly do not match. So an error is logged only once
+#: it has lasted this long.
 _PATIENCE_S = 10.0
 #: Python's `ssl` module refuses shorter keys on the links between brokers.
 _MIN_RSA_BITS = 2048
@@ -150,8 +150,8 @@ class Certificates:
             now: in seconds of a clock that never goes back; asked from time to time.
         """
         if self._error is not None:
-            # Read refused files again even if they are unchanged, because a certificate's validity may have
-            # begun.
+            # Read refused files again even if they are unchanged, because a certificate that was not valid
+            # yet may be valid now.
             with self._lock:
                 self._read = ()
         files = self.current()

@@ -8,11 +8,11 @@ import resource
 
 logger = logging.getLogger("holdfast.broker")
 
-#: This many descriptors are kept from clients, for the data, links to other brokers, unknown peers and a
-#: snapshot.
+#: Clients may not use this many descriptors. They are reserved for the data files, links to other brokers,
+#: unknown peers and a snapshot.
 RESERVE = 80
-#: The limit is raised no higher than this. It suffices for all clients, and some programs loop over every
-#: allowed descriptor.
+#: The limit is raised no higher than this, which suffices for all clients. A higher limit would slow down
+#: programs that loop over every allowed descriptor.
 _ENOUGH = 65_536
 
 

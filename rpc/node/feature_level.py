@@ -14,8 +14,8 @@ from holdfast.cluster.state.later_fields import missing_feature
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Store
 
-#: The seconds that a new cluster may take to reach its feature level, and the seconds between checks. The
-#: broker waits only once, so that a long upgrade does not delay every call.
+#: A call waits up to ``_RISES_S`` for a new cluster to reach its feature level, and checks every ``_LOOK_S``.
+#: The broker waits only once, so that a long upgrade does not delay every call.
 _RISES_S = 5.0
 _LOOK_S = 0.05
 
@@ -56,7 +56,8 @@ class FeatureLevel:
             with self._store.read() as reader:
                 return applied_level(reader)
         except DamagedRowError as damage:
-            # The engine keeps the level in memory, so it would go on leading while these calls fail.
+            # Report the damage here. The engine keeps the level in memory, so it would never notice the
+            # damage, and would go on leading while these calls fail.
             self._damaged(damage)
             raise
 
@@ -84,10 +85,11 @@ class FeatureLevel:
         while self.present < level and not self._upgrades:
             if self._end is None:
                 self._end = loop.time() + _RISES_S
-            # A broker that holds the level back may just be starting.
+            # Stop waiting if the rise is scheduled for later, or the time is up. Until then, a broker that
+            # holds the level back may just be starting.
             self._upgrades = self._status().rises_at_us > 0 or loop.time() >= self._end
             if not self._upgrades:
                 await asyncio.sleep(_LOOK_S)
         if self.present < level:
-            # A broker that has just started may be behind the others.
+            # Ask the leader first, because a broker that has just started may be behind the others.
             await self._confirm()

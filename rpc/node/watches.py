@@ -99,7 +99,8 @@ class Watch:
         self._keys: set[PartitionKey] = set()
         self._touched: set[PartitionKey] = set()
         self._waiter: asyncio.Future[None] | None = None
-        #: This is called for each touched partition. It serves owners that call ``take`` instead of ``wait``.
+        #: This callback runs for each touched partition, for code that polls with ``take`` instead of
+        #: ``wait``.
         self.on_touch: Callable[[], None] | None = None
 
     def add(self, keys: Iterable[PartitionKey]) -> None:

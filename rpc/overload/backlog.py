@@ -27,8 +27,7 @@ from holdfast.storage import topics
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 
-#: One step reads this many rows, in about 2 ms. The next constant is the share of the event loop's time that
-#: reading may take.
+#: One step reads this many rows, in about 2 ms. Reading may take ``_SHARE`` of the event loop's time.
 _ROWS = 100
 _SHARE = 0.05
 #: A waiting publish checks at this interval whether it may continue.
@@ -78,8 +77,7 @@ class Backlogs:
         self.clock = clock
         self._room = WaitingRoom(max_calls, max_bytes)
         self._sleep = sleep or self._room.sleep
-        #: This counts the delayed transactions for each pair of the consuming group and the group that they
-        #: wait for.
+        #: This counts the delayed transactions by (consuming group, group whose backlog delays them).
         self._waits = Counter[tuple[str, str]]()
         #: The keys are topic ids.
         self._watched: dict[int, WatchedTopic] = {}
@@ -206,7 +204,7 @@ class Backlogs:
             with self._store.read() as reader:
                 done = reading.step(reader, _ROWS)
         except HoldfastError:
-            # Either a row is damaged, which the scrub will get repaired, or the store is closing.
+            # Assume no backlog. Either the store is closing, or a damaged row awaits repair by the scrub.
             reading.found, done = [], True
         now = self.clock.monotonic()
         watched.next_at = now + (now - started) / _SHARE

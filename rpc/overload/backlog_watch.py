@@ -11,26 +11,25 @@ from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.errors import OverloadedError
 from holdfast.storage.topics import TopicRow
 
-#: Producers are asked to pause once this share of a limit is used. The next constant is the longest pause.
+#: Producers are asked to pause once this share of a limit is used, for at most ``LONGEST_PAUSE_MS``.
 SLOW_FROM = 0.5
 LONGEST_PAUSE_MS = 1_000
 #: A group's limit still applies for this long after its last member was seen, which covers a restart of its
 #: consumers.
 ABSENT_S = 60.0
 
-#: A reading of the backlog stays valid for these times. The shorter time applies while much of a limit is
-#: used.
+#: A reading of the backlog stays valid for these times. The shorter time applies once ``SLOW_FROM`` of a
+#: limit is used.
 _GOOD_S = 0.1
 _GOOD_WHEN_CLOSE_S = 0.005
-#: The leader's clock has jumped if the append times differ by more than this from the time that has passed
-#: here.
+#: The leader's clock has jumped if its append times advance by this much more than this node's clock.
 _LEAP_US = 1_000_000
-#: A group's rate is measured over at least this time and this many records. With fewer records, the longest
-#: time applies.
+#: A group's rate is measured over at least ``_RATE_OVER_S`` and ``_RATE_OVER_RECORDS``. If the group settles
+#: fewer records, the measurement ends after ``_RATE_LONGEST_S``.
 _RATE_OVER_S = 1.0
 _RATE_OVER_RECORDS = 10
 _RATE_LONGEST_S = 20.0
-#: A measured rate stays valid for this long. The next constant is its tolerance.
+#: A measured rate stays valid for this long, and ``_RATE_ERROR`` is its tolerance.
 _RATE_KNOWN_S = 60.0
 _RATE_ERROR = 0.25
 

@@ -27,16 +27,16 @@ from holdfast.rpc.node.events import PublishShed
 #: Publishes of each priority may fill this share of the room, which is the capacity that the shedder allows
 #: now.
 SHARES = {Priority.CRITICAL: 1.0, Priority.NORMAL: 0.8, Priority.BULK: 0.4}
-#: Critical publishes keep this share even while large requests of other priorities exceed theirs.
+#: Critical publishes keep this share even while large requests of other priorities exceed their own shares.
 _KEPT = SHARES[Priority.CRITICAL] - SHARES[Priority.NORMAL]
 #: The room never shrinks below this share of the configured limits, which is 128 calls and 1.5 MiB by
-#: default. Less room would give entries with few operations, and make a slow broker even slower.
+#: default. With less room, each log entry would hold few operations, and a slow broker would get even slower.
 LEAST_ROOM = 1 / 32
 #: Only this share of the bytes may be used until the log's speed is measured. A burst of the full limit would
 #: delay all later records, including critical ones.
 UNPROVEN_ROOM = 1 / 4
-#: A line that has not been empty for this many seconds is a standing queue, which is a sign of overload. In
-#: any other line, a request may wait this long.
+#: A queue that has not been empty for this many seconds is a standing queue, which is a sign of overload. In
+#: any other queue, a request may wait this long.
 STANDING_QUEUE_S = 0.1
 
 _SAMPLE_S = 0.02
@@ -46,13 +46,13 @@ _MOST_CUT = 0.5
 _GROWTH = 1.1
 _CAREFUL_GROWTH = 1.01
 _RECOVERY = 2.0
-#: While the room is reduced, the shedder aims at this share of the wait that counts as overload. At the full
-#: wait, admitted requests would take several times as long as usual.
+#: While the room is reduced, the shedder aims at this share of the wait that counts as overload. If it aimed
+#: at that whole wait, admitted requests would take several times as long as usual.
 _RELIEF = 0.7
 #: The log's highest measured speed decays by this factor at each adjustment.
 _FORGOTTEN = 0.9
-#: Normal publishes may always have as many bytes in flight as the log stores in 70 ms. With less, each turn
-#: of the log stores so little that its fixed cost lowers the throughput.
+#: Normal publishes may always have as many bytes in flight as the log stores in 70 ms. With fewer bytes, each
+#: write of the log would be so small that its fixed cost would lower the throughput.
 _BUSY_S = 0.07 / SHARES[Priority.NORMAL]
 #: A broker whose requests wait for less than this part of the allowed time has capacity to spare.
 _IDLE_WAIT_SHARE = 0.25
@@ -69,7 +69,7 @@ _WAITS = 10
 _AFFORDABLE = 0.1
 #: A refused caller retries within this multiple of the pause that it was asked for.
 _BACK = 1.5
-#: Steps of the golden ratio spread the pauses of callers that are refused together.
+#: Multiples of the golden ratio give evenly spread pauses to callers that are refused together.
 _GOLDEN = 0.618034
 
 
@@ -251,10 +251,11 @@ class LoadShedder:
         self._lacked = True
         if refuse:
             stands = now - line.since > STANDING_QUEUE_S
-            # Reduced room shortens the wait of all but critical records, which must not be refused for that
-            # reason alone.
+            # While the room is reduced, use the short wait of a standing queue too. Critical records are
+            # exempt, because reduced room alone must not get them refused.
             stands = stands or (self.room < 1.0 and priority is not Priority.CRITICAL)
-            # Room is freed once per turn of the log, so a request with a shorter wait would never get any.
+            # Wait at least as long as requests have waited lately. Room is freed only once per write of the
+            # log, so a request that gives up sooner would never get any.
             turn = min(STANDING_QUEUE_S, max(self._max_wait_s, self._waited_s))
             timeout = min(timeout, turn if stands else STANDING_QUEUE_S)
         timer = loop.call_later(timeout, self._give_up, waiter, priority)
@@ -419,15 +420,14 @@ class LoadShedder:
         # Allow for one flush, because an operation always waits for the previous write.
         bound = self._max_wait_s * (_RELIEF if self.room < 1.0 else 1.0) + queue.flush_s
         used = self._used / _SAMPLES
-        # A moment without answers does not mean that the log has become slower.
+        # Let the speed decay slowly, because a moment without answers does not mean that the log has slowed.
         self._bytes_per_s = max(self._left / (now - self._looked), self._bytes_per_s * _FORGOTTEN)
         self._left, self._looked = 0, now
         slow, was_slow = waited > bound, self._was_slow
         self._was_slow = slow
         room = self.room
         if not slow:
-            # Grow slowly while refused callers pause, because the line is only empty until they return
-            # together.
+            # Grow slowly while refused callers pause, because the queue is empty only until they all return.
             contended = self._lacked or now < self._all_back
             room *= self._growth(waited - queue.flush_s) if contended else _RECOVERY
         elif was_slow and used > LEAST_ROOM:

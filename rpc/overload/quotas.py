@@ -26,7 +26,7 @@ from holdfast.v1 import quotas_pb2
 
 logger = logging.getLogger("holdfast.rpc.quotas")
 
-#: A caller may use this many seconds of its quota at once, and is asked to pause after ``_FREE_S``.
+#: A caller may burst by this many seconds' worth of its quota. Beyond ``_FREE_S``, it is asked to pause.
 BURST_S = 1.0
 _FREE_S = 0.5
 #: One publish is charged at most this many seconds of a quota.

@@ -13,7 +13,8 @@ from holdfast.v1 import peer_pb2
 #: Protobuf parses frames below this size faster, despite its copies.
 OPEN_BYTES = 16 << 10
 
-#: A smaller command is joined with its neighbouring bytes, because a separate part costs more than a copy.
+#: A command below this size is joined with its neighbouring bytes, because sending it as a separate part
+#: costs more than copying it.
 _PART_BYTES = 4 << 10
 
 _APPEND = 0x22

@@ -15,7 +15,7 @@ from holdfast.rpc.peer.sockets import split
 
 _MIN_SECONDS = 0.03
 _MAX_SECONDS = 0.5
-#: The broker with the greater id waits to be dialled for this long.
+#: Of two brokers, the one with the greater id waits this long to be dialled before it dials.
 _WAIT_SECONDS = 1.0
 #: The next dial waits this long after a refused handshake.
 _REFUSED_SECONDS = 5.0
@@ -92,7 +92,7 @@ class Peers:
                 dial_at = now if self._node_id < node_id else now + _WAIT_SECONDS
                 self.known[node_id] = Peer(host, port, dial_at=dial_at)
             elif host and (host, port) not in ((peer.host, peer.port), peer.elsewhere):
-                # If the peer has moved since the log was written, only the settings may have its address.
+                # Keep the configured address too, because the peer may have moved since the log entry.
                 peer.elsewhere = self._configured.get(node_id)
                 peer.host, peer.port, peer.dial_at, peer.dial_delay = host, port, now, _MIN_SECONDS
         for node_id, peer in list(self.known.items()):

@@ -18,7 +18,7 @@ from holdfast.v1 import errors_pb2, peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: All brokers of a cluster use this version of the peer protocol. The feature level covers their differences.
+#: All brokers of a cluster use this version of the peer protocol. Releases differ by feature level instead.
 PROTOCOL_VERSION = 2
 #: This refusal means that the other side does not behave like a broker of this cluster.
 FOREIGN = "FOREIGN"
@@ -110,8 +110,8 @@ class Handshake:
             return None
         if names is None:
             if has_tls:
-                # The peer mistook a restart of this broker for a missing certificate. It will try again with
-                # TLS.
+                # The peer fell back to plain text because this broker hung up while it restarted. After this
+                # refusal, the peer tries again with TLS.
                 return Refusal(FOREIGN, "both brokers have a certificate, and the link is in plain text")
             if not self.tls.only:
                 return None

@@ -45,14 +45,14 @@ from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A Hello has at most this size. Releases before 0.7 accept 4096 bytes, and the rest is for the leaderships
-#: of feature level 7.
+#: A Hello has at most this size. Releases before 0.7 accept only 4096 bytes. The additional bytes hold the
+#: list of leaderships that feature level 7 adds.
 HELLO_BYTES = 6144
 HANDSHAKE_SECONDS = 5.0
 MAX_PENDING = 32
 _POLL_BYTES = 4 << 20  # This limits one poll's read from a peer, so that other peers do not wait.
-#: If both sides dial, this broker's attempt has priority for only this long, because it may be dialling a
-#: wrong address.
+#: If both sides dial, this broker's attempt has priority for only this long, because this broker may be
+#: dialling a wrong address.
 _DIALLING_SECONDS = 1.0
 #: A slowly arriving frame is reported as a sign of life at this interval, like a heartbeat.
 _ACTIVE_SECONDS = 0.05
@@ -166,7 +166,7 @@ class TcpTransport:
             try:
                 self._open_listener()
             except PortInUseError as error:
-                # Outbound links work without the listener.
+                # Only log the error, because outbound links work without the listener.
                 logger.error(
                     "other brokers cannot call this one: %s. Free the port and restart this broker", error
                 )
@@ -522,7 +522,7 @@ class TcpTransport:
         is_known = self._handshake.is_proven(hello.node_id, link.names)
         self._drop(link, gone=False, why=message)
         if is_known:
-            # The engine acts on refusals, so an unproven peer must not be able to report a removal.
+            # Report only a proven peer's refusal, or a stranger could tell the engine that it was removed.
             self._events.append(PeerRefused(hello.node_id, reason, message, hello))
 
     def _note_fault(self, link: Link, fault: TlsFault) -> None:
@@ -548,7 +548,7 @@ class TcpTransport:
         if not self._tls.only:
             peer.plain_at, peer.dial_at = link.address, now
         elif peer.hang_ups > 1:
-            # A single hang-up may only mean that the peer has stopped.
+            # Blame TLS only from the second hang-up on, because one may only mean that the peer has stopped.
             self._note_refusal(
                 node_id,
                 link.host,

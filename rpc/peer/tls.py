@@ -25,7 +25,7 @@ RECORD_BYTES = 1 << 14
 #: TLS begins with this byte. A plain link never does, because it begins with a Hello's length, which is far
 #: below 2²⁴.
 FIRST_BYTE = b"\x16"
-#: Smaller parts are joined, because each write to TLS produces at least one record.
+#: Parts below this size are joined, because each write to TLS produces at least one TLS record.
 _JOINED_BYTES = 1 << 15
 #: One write to TLS gets at most this many bytes. If the socket is full, the next write must repeat the same
 #: bytes.

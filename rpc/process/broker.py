@@ -70,7 +70,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: A stopping broker waits this long for publishes in flight. The next constants are its waits for streams and
+#: A stopping broker waits ``_DRAIN_S`` for publishes in flight, ``_STREAMS_S`` for streams, and ``_ENGINE_S``
 #: for the engine.
 _DRAIN_S = 5.0
 _STREAMS_S = 1.0
@@ -268,7 +268,8 @@ class Broker:
             await self._services.close(_DRAIN_S if self.failed is None else 0.0)
         if self._bridge is not None:
             self._bridge.close()
-        # A leader hands over while its last streams end, because publishes already wait for its successor.
+        # Stop the engine, which hands over leadership, without waiting for the last streams to end, because
+        # publishes are already waiting for the next leader.
         stopping = None if self._thread is None else asyncio.create_task(self._thread.stop(_ENGINE_S))
         if self._server is not None:
             await self._server.stop(_STREAMS_S)
@@ -484,7 +485,7 @@ class Broker:
     def _certificate_lifetimes(self) -> Iterator[tuple[str, float]]:
         if self._certificates is not None:
             yield "broker", self._certificates.expires_at.timestamp() - self._clock.wall_us() / 1e6
-        # The page of metrics needs no credentials, so it names no identity.
+        # Report only the earliest expiry and no identity, because anyone can read the metrics page.
         if self._certified and (remaining := [seconds for _, seconds in self._certified.in_use()]):
             yield "client", min(remaining)
 

@@ -83,7 +83,7 @@ class _Server(_AioServer):  # type: ignore[misc]
                 if method not in self._requests:
                     self._requests[method] = _Requests(request)
                 return self._requests[method].next()
-        # Unary publishes are not registered, because a flood of publishes should wait inside gRPC.
+        # Other methods, such as Publish, take in one call at a time, so that a flood waits inside gRPC.
         return request()
 
 

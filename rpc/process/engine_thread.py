@@ -83,7 +83,7 @@ class EngineThread:
         """Stop and join the thread; False when it does not end within ``timeout`` seconds."""
         self._stopping.set()
         if self._engine is not None:
-            # The engine may close its links after it sees the request to stop and before the wake-up is sent.
+            # Ignore OSError: the engine may already have stopped and closed its links before the wake-up.
             with contextlib.suppress(OSError):
                 self._engine.stop()
         if not self.thread.ident:

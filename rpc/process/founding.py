@@ -22,13 +22,13 @@ def must_wait(settings: Settings, store: Store) -> bool:
     with store.read() as reader:
         if journal.is_blank(reader):
             return settings.join_only
-        # A known term does not prove membership, because an empty broker learns a term from any peer, even
-        # from a site that has replaced its own.
+        # Check for log entries instead of a known term. An empty broker learns a term from any peer, even
+        # from a site that has replaced this broker's site, so a term does not prove membership.
         has_entries = journal.read_meta(reader).last_index > journal.FIRST_BASE_INDEX
         if settings.join_only and not has_entries and membership.read(reader) is not Membership.JOINED:
             return True
-        # If a broker restarts early in its first copy of the log, it must not assume that `members` founded
-        # that log.
+        # A broker that restarts early in its first copy of the log does not know the founders yet. It must
+        # wait, instead of assuming that `members` lists them.
         is_copying = configuration.read_founders(reader) == () and not configuration.read_notes(reader)
         return is_copying and bool(settings.members)
 
@@ -71,7 +71,7 @@ def check_start(settings: Settings, store: Store) -> None:
     if notes:
         newest = Configuration.decode(notes[-1].content)
         if settings.members and (founders == () or newest.parents):
-            return  # An added or promoted broker may have `members` that never founded this cluster.
+            return  # An added or promoted broker's `members` need not list this cluster's founders.
         known |= {member.node_id for member in newest.members}
     if settings.members:
         if not named <= known or (not notes and named != known):

@@ -13,16 +13,16 @@ import math
 import sys
 from collections.abc import Callable
 
-#: Young objects are collected at this count, and also after a fixed time. The count is allocations minus
-#: deallocations, so it stays low while open streams keep replacing their objects.
+#: Young objects are collected at this count, and also every ``_YOUNG_S``. The timer is needed because the
+#: count is allocations minus deallocations, which stays low while open streams keep replacing their objects.
 _YOUNG = 20_000
 _YOUNG_S = 0.5
 _NEVER = (1 << 31) - 1
 #: A full collection runs when the memory blocks have grown by this factor, and also after a fixed time.
 _GROWTH = 1.5
 _FULL_S = 300.0
-#: The broker announces a pause of this many seconds per memory block, which is several times what a slow
-#: machine needs.
+#: Before a full collection, the broker announces a pause of this many seconds per memory block. That is
+#: several times what a slow machine needs.
 _BLOCK_S = 2e-6
 
 #: This function runs work that stops the process for at most the given seconds; see ``Engine.stand_still``.

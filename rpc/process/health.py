@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 _SERVING = health_pb2.HealthCheckResponse.SERVING
 _NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 
-#: The interval at which readiness is checked. No event says that a broker has begun or ceased to vote.
+#: Readiness is polled at this interval, because no event says that a broker has begun or ceased to vote.
 _LOOK_S = 0.25
 #: The time that one attempt to confirm that the broker has caught up may take.
 _CATCH_UP_S = 5.0

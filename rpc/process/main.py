@@ -79,7 +79,8 @@ async def _main(settings: Settings) -> bool:
             ended.set_result(error)
 
     broker = Broker(settings, on_failure=on_failure)
-    # Opening the data can take long. A certificate that changes meanwhile is noticed without the signal.
+    # Ignore SIGHUP during the start, which can take long. A certificate that changes meanwhile is noticed
+    # anyway.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # A broker that is told to stop finishes its start first, so that it closes its data in good order.
     for signum in (signal.SIGTERM, signal.SIGINT):
@@ -90,8 +91,8 @@ async def _main(settings: Settings) -> bool:
     broker.start_watchdog()
     if not ended.done():
         _announce(broker)
-        # Report readiness without a leader, or the start of a cluster's first broker would wait for the other
-        # brokers.
+        # Report readiness even if there is no leader yet. Otherwise systemd's start of a cluster's first
+        # broker would wait for the other brokers.
         systemd.notify("READY=1")
     tidier = asyncio.create_task(_tidy())
     failure = await ended

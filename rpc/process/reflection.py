@@ -22,7 +22,7 @@ class Descriptors:
 
     def __init__(self) -> None:
         file = descriptor_pb2.FileDescriptorProto.FromString(reflection_pb2.DESCRIPTOR.serialized_pb)
-        # The file has its own pool, because an application with an embedded broker may define v1 too.
+        # Use a separate pool, because an application with an embedded broker might register v1 itself.
         self._v1 = descriptor_pool.DescriptorPool()
         self._v1.Add(text_format.Parse(str(file).replace("v1alpha", "v1"), type(file)()))
 

@@ -30,9 +30,9 @@ OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.so_reuseport", 0),
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
-    # These options detect a dead or frozen peer within 20 s. gRPC's own pings need the short timeout too,
-    # because gRPC sends no keepalive while one of them is unanswered. Clients may ping every 5 s, which gRPC
-    # would by default answer with GOAWAY.
+    # These options detect a dead or frozen peer within 20 s. gRPC's other pings need a short timeout too,
+    # because gRPC sends no keepalive while such a ping is unanswered. The options also let clients ping every
+    # 5 s, which gRPC would by default answer with GOAWAY.
     ("grpc.keepalive_time_ms", 15_000),
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.ping_timeout_ms", 15_000),
@@ -74,8 +74,8 @@ def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1)
         ports: the number of ports that will be opened.
     """
     quiet_grpc()
-    # gRPC closes further connections at once, so a client tries another broker and this broker can still open
-    # its files. The limit applies to each port separately.
+    # gRPC closes connections beyond this limit at once, so that the client tries another broker and this
+    # broker keeps descriptors for its files. The limit applies to each port separately.
     most = ("grpc.max_allowed_incoming_connections", descriptors.most_connections(ports))
     window = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", read_ahead_bytes))
     return call_intake.server((*OPTIONS, most, *window))

@@ -47,9 +47,9 @@ class WatchedThread:
             self._answered, self.silent_s = False, 0.0
             self.ping(self._answer)
         else:
-            # A late check means that the whole process was paused, so one check adds at most one interval. A
-            # check can also subtract time, because the kernel reports a wait for a processor only when that
-            # wait ends.
+            # A late check means that the whole process was paused, so one check adds at most one interval.
+            # Time spent waiting for a processor is subtracted. That can exceed the elapsed time, because the
+            # kernel reports such a wait only when it ends.
             self.silent_s = max(0.0, self.silent_s + min(INTERVAL_S, elapsed_s - (self._starved_s - before)))
 
     def stack(self) -> str:

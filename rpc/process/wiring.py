@@ -33,8 +33,8 @@ def engine_settings(settings: Settings) -> EngineSettings:
         keep_entries_for_laggards=min(
             _DEFAULTS.keep_entries_for_laggards, max(64, settings.quota_bytes // (512 * KIB))
         ),
-        # An entry may have a megabyte. Without limits in bytes, an absent follower would fill the other
-        # brokers' quota, and so a minority could stop publishing.
+        # A log entry can be a megabyte large, so limit the bytes too. Otherwise the entries kept for one
+        # absent follower could fill the other brokers' quota, and stop all publishing.
         keep_bytes=min(_DEFAULTS.keep_bytes, settings.quota_bytes // 8),
         keep_bytes_for_laggards=min(_DEFAULTS.keep_bytes_for_laggards, settings.quota_bytes // 4),
     )

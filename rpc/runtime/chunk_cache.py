@@ -28,8 +28,7 @@ logger = logging.getLogger(__name__)
 _T = TypeVar("_T")
 Rows = Sequence[IndexRow]
 
-#: At most this many fetches run at once. Prefetches may use only the second number, which leaves some for
-#: waiting readers.
+#: At most ``MAX_FETCHES`` fetches run at once. Prefetches have a lower limit, which leaves room for readers.
 MAX_FETCHES, _MAX_PREFETCHES = 32, 24
 #: The cache keeps this many chunks whatever their size, because one step of a reader may need several.
 MIN_CHUNKS = 4
@@ -40,12 +39,13 @@ _ROW_OVERHEAD, _CHUNK_OVERHEAD = 600, 1_000
 FETCH_TIMEOUT_S = 30.0
 #: A chunk that could not be fetched is tried again after this time.
 _RETRY_S = 1.0
-#: Clients retry sooner, because another broker may reach the store, and other partitions may have data.
+#: Clients retry sooner than ``_RETRY_S``, because another broker might reach the store, and other partitions
+#: might have data.
 _CLIENT_RETRY_MS = 200
 _UNAVAILABLE = "the archive is unavailable; `holdfast archive status` or the broker's log gives the cause"
 #: A prefetched chunk that nobody has read for this long no longer holds up other prefetches.
 _UNREAD_S = 5.0
-#: Chunks that were not used between two sweeps are dropped. So erased records leave the memory too.
+#: Chunks that were not used between two sweeps are dropped, which also removes erased records from memory.
 SWEEP_S = 30.0
 #: A failed fetch is reported for this long, unless its chunk arrives after all.
 _PROBLEM_S = 60.0
@@ -277,7 +277,7 @@ class ChunkCache:
         key = last.topic_id, last.partition
         sharing = {key, *((each.topic_id, each.partition) for each in self._unread)}
         room = self.max_bytes // 3 // len(sharing)
-        # The reader reports a damaged row when it gets there.
+        # Ignore a damaged row here, because the reader reports it when it gets there.
         with suppress(DamagedRowError), self._store.read() as reader:
             for chunk in islice(archive.chunks_from(reader, *key, last.next_offset), count):
                 room -= _weight(chunk)

@@ -98,7 +98,7 @@ class Intake:
         """
         topics, size, priority = [], 0, None
         for name, part_size in parts:
-            # Clients choose the topics that jobs write to, so jobs may not write to the audit topic either.
+            # Jobs need no grant, except for the audit topic, because a client could aim a job at that topic.
             if name == AUDIT_TOPIC or not (by_job or self._policy.may_publish(name)):
                 await self._policy.demand((Need("publish", "topic", name),))
             topic = self._topics.cached(name) or await self._topics.find(name, timeout)

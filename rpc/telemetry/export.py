@@ -38,8 +38,8 @@ _FLUSH_S = 2.0
 #: longest names, a point takes less than 1 KiB.
 _POINTS_PER_REQUEST = 4_000
 
-#: The exporter checks for deleted topics and groups at this interval. It removes their series at the second
-#: check.
+#: The exporter checks for deleted topics and groups at this interval. It removes their series once those have
+#: not changed since the previous check.
 _SWEEP_S = 60.0
 
 
@@ -70,7 +70,7 @@ class Telemetry:
         self._missing: Missing | None = None
         self._swept_at = time.monotonic()
         self._known: set[object] = set()
-        #: A scrape and an export may run at the same time.
+        #: This lock is needed because a scrape and an export can run at the same time.
         self._lock = threading.Lock()
         self._began_ns = time.time_ns()
         made = []
@@ -155,7 +155,7 @@ class Telemetry:
         if self._page is not None:
             self._page.close()
         # Stop in threads with a time limit, because each exporter retries for ten seconds. In OpenTelemetry
-        # 1.32, even its shutdown waits for that.
+        # 1.32, even an exporter's shutdown waits for those retries.
         for step in (self._flush, self._give_up):
             thread = threading.Thread(target=step, name="holdfast-telemetry-stop", daemon=True)
             thread.start()

@@ -26,8 +26,7 @@ MAX_SERIES = 1_000
 MAX_ROWS = 2_000
 #: One scrape reads at most this many definitions to find the dead-letter topics.
 _DEFINITIONS = 500
-#: Up to this many group names are read again at each scrape. A longer list is cached for the time in the next
-#: constant.
+#: Up to this many group names are read again at each scrape. A longer list is cached for ``_NAMES_S``.
 _FEW = 1_000
 _NAMES_S = 60.0
 #: At most this many dead-letter topics are shown.

@@ -39,8 +39,7 @@ from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
 #: These limits on the topics shown, and on the partitions read for them, keep a scrape short.
 MAX_TOPICS = 1_000
 MAX_PARTITIONS = 4_000
-#: The sizes of up to this many partitions are read again at each scrape. With more partitions, the sizes are
-#: cached for the time in the next constant.
+#: The sizes of up to this many partitions are read at each scrape. More sizes are cached for ``_SIZES_S``.
 _FEW = 1_000
 _SIZES_S = 60.0
 
@@ -298,7 +297,7 @@ def _read_sizes(reader: Reader, stamp_us: Callable[[], int] = _wall_us) -> Topic
     for topic_id, _, state in islice(partitions.scan_states(reader), MAX_PARTITIONS):
         known[topic_id] = known.get(topic_id, 0) + state.bytes
     if reader.count(Table.PARTITIONS) > MAX_PARTITIONS:
-        known.popitem()  # Not all partitions of the last topic were read.
+        known.popitem()  # Drop the last topic, whose size may lack some of its partitions.
     rows, now_us = list(topics.scan(reader)), stamp_us()
     shown = [row for row in rows if row.id in known][:MAX_TOPICS]
     return TopicsMoment(

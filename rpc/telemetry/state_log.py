@@ -255,7 +255,7 @@ class RoomLog:
     def look(self, status: EngineStatus, now: float) -> None:
         """Log when space runs out, and when there is space again."""
         if status.leader_id is None:
-            return  # Without a leader, publishes fail for another reason.
+            return  # Log nothing, because without a leader publishes fail whether or not there is space.
         role = Role.LEADER if status.role is Role.LEADER else Role.FOLLOWER
         usage = status.usage or Usage(0, 0, 0)
         if role is Role.LEADER:

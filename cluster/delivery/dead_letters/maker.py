@@ -53,8 +53,8 @@ class DeadLetterMaker:
         record = dead_letters.column(columns.batch, charge.offset - columns.base)
         row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), charge.offset)
         errors = () if row is None else row.errors
-        # A dead letter from a replay names the live group. Otherwise the live group would skip the redriven
-        # record.
+        # A dead letter from a named replay names the live group, because the live group would skip a redriven
+        # copy that is addressed to the replay.
         replay, live = replay_of(group), live_group(group)
         about = groups.read(reader, live)
         death = Death(

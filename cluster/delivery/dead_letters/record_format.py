@@ -33,7 +33,7 @@ def group_of(topic: str) -> str:
 class Plain(msgspec.Struct, frozen=True, gc=False):
     """Holds a single record, outside any batch."""
 
-    key: bytes  # empty: none
+    key: bytes  # Empty bytes mean that the record has no key.
     value: bytes
     timestamp_us: int
     headers: tuple[Header, ...] = ()
@@ -64,18 +64,18 @@ class Death(msgspec.Struct, frozen=True, kw_only=True):
     append_time_us: int
     attempts: int
     first_failed_us: int
-    generation: int = 0  # of the group by then; 0: not known
-    errors: tuple[tuple[int, str], ...] = ()  # (time, text), oldest first
-    replay: str = ""  # the named replay in which it failed; empty: it failed as a live record
-    traceback: str = ""  # of the last error
+    generation: int = 0  # This is the group's generation at the failure, or 0 if it is unknown.
+    errors: tuple[tuple[int, str], ...] = ()  # Each item holds (time, text). The oldest comes first.
+    replay: str = ""  # This is the named replay in which the record failed, or empty for a live record.
+    traceback: str = ""  # This is the traceback of the last error.
 
 
 class Letter(msgspec.Struct, frozen=True):
     """Holds a parsed dead letter. For an ordinary record, ``death.group`` is empty."""
 
     death: Death
-    redrives: int  # how often the record had been redriven before
-    record: Plain  # as it was before it died
+    redrives: int  # The record had been redriven this many times before.
+    record: Plain  # This is the record as it was before it became a dead letter.
 
 
 class FailedRecordId(NamedTuple):
@@ -92,7 +92,8 @@ def make(record: Plain, death: Death) -> Plain:
 
     These headers fit into ``headers.MAX_OWN_BYTES``, and count against no limit of the record.
     """
-    # Handlers up to release 0.4 would skip a dead letter that names an addressee.
+    # Drop the header that addresses a redriven copy to one group. Otherwise handlers up to release 0.4 that
+    # read the dead-letter topic in another group would skip the letter.
     kept = record.without(names.DEAD, names.REDRIVE_GROUP).headers
     errors = [(at, cut(text)) for at, text in death.errors[-MAX_ERRORS:]]
     added = [*_fixed(death, redrives_of(kept)), (names.DEAD_ERRORS, _json(errors))]
@@ -148,7 +149,7 @@ def redriven(letter: Letter, *, for_group: bool, target: str = "", keeps_key: bo
     death, record = letter.death, letter.record
     known = {name: value for name, value in record.headers if name.startswith(names.REDRIVE)}
     if death.topic and not is_copy(death.topic, record.headers):
-        known = {}  # A handler has passed on the headers of another event.
+        known = {}  # These headers describe another record, from which a handler has copied them.
     first = {
         names.REDRIVE_TOPIC: death.topic,
         names.REDRIVE_PARTITION: str(death.partition),

@@ -25,7 +25,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
-#: How long the result of a step is kept, in milliseconds: longer than a step is retried.
+#: The result of a step is kept for this many milliseconds, so that it outlasts the step's retries.
 KEEP_MS = 60_000
 
 #: One page reads at most this many index rows.
@@ -88,7 +88,7 @@ class Filter(msgspec.Struct, frozen=True):
 
     group: str = ""
     origin_topic: str = ""
-    error: str = ""  # part of the text of one of the errors
+    error: str = ""  # One of the letter's errors must contain this text.
     key: bytes = b""
     from_us: int = 0
     to_us: int = 0

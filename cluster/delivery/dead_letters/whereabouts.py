@@ -157,7 +157,8 @@ def _caveats_before_filter(
         yield groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
     if _is_before_start(definition, about.created_at_us, record):
         yield groups_pb2.RECORD_CAVEAT_BEFORE_START
-    # After a seek, a group may get the original instead of its own older copy.
+    # A seek may have skipped the record. Or the record is a copy that was redriven before the seek, and the
+    # group may have got the original instead.
     if record.place.offset < flow.restart_offset or (
         addressed_to and record.appended_at <= flow.restart_index
     ):
@@ -192,7 +193,8 @@ def copy_search(place: RecordLocation, dead: Found) -> Search:
     """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
     copy = record_format.redriven(dead.letter, for_group=True, keeps_key=True)
     number = record_format.partition_of(copy, place.partition, place.topic.partitions)
-    # Feature level 4, release 0.4 and earlier releases each wrote the copy with one header less.
+    # Also look for the copy as older brokers wrote it. Feature level 4 omits the first of these headers,
+    # release 0.4 the first two, and earlier releases all three.
     newer = REDRIVE_KEEPS_KEY, REDRIVE_TARGET, REDRIVE_PREVIOUS
     older = [copy.without(*newer[:count]) for count in (1, 2, 3)]
     return Search(

@@ -17,7 +17,7 @@ from holdfast.storage.batch_rows import IndexRow
 #: If a member needs less than half of a batch that is larger than this, the broker sends only the needed
 #: part.
 LARGE_BATCH = 16 << 10
-#: For runs shorter than this, such as a single retry, encoding the whole batch is not worth its cost.
+#: A run of fewer records than this, such as a single retry, does not justify encoding its whole batch.
 _LONG_RUN = 8
 
 
@@ -50,7 +50,7 @@ class Fetched:
     sparse: list[Picked] = field(default_factory=list)
     records: int = 0
     bytes: int = 0
-    #: In an at-most-once group, the delivery settles these ranges, and is sent only once that is durable.
+    #: An at-most-once delivery settles these ranges, and is sent only after the log has stored that.
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
     #: The scan stopped because the time budget for evaluating filters was used up.
     needs_budget: bool = False

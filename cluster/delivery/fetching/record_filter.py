@@ -72,7 +72,7 @@ class RecordFilter:
         inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or ()
         deletions = _deletions(columns, first, end) if topic.compact_after_ms else ()
         if deletions:
-            inputs = ()  # A deletion can get another verdict than a record with the same key or headers.
+            inputs = ()  # Reuse no verdicts, because a deletion and a record with equal inputs can differ.
         known: dict[Hashable, Verdict | Failure] = {}
         self.failures = {}
         verdicts = bytearray()

@@ -84,14 +84,15 @@ def next_delivery(
     is_owner = group.definition.ordering == Ordering.PARTITION
     failing = [flow for flow in flows if len(flow.retrying)]
     if turns.is_new and not (is_owner and holder.in_flight):
-        # Only the stored rows show how long the member was down, because the leader forgets an empty group.
+        # Read the member's downtime from the stored retry rows, because the leader forgets a group while the
+        # group has no members.
         rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
         seconds = turns.rest_after_crashes(rows, stamp_us, now)
-        # A rest is a time in which no suspect is sent. First attempts get its first half, because one slow
-        # retry could otherwise use up the whole rest.
+        # During a rest, other records go before suspects. This debt also holds back retries for the first
+        # half of the rest, because one slow retry could otherwise use up the whole rest.
         holder.share.debt += seconds * holder.share.calls / 4
-        # A partition's owner keeps `is_new`, because it may later inherit a suspect together with healthy
-        # partitions.
+        # A partition's owner repeats this check until it has had a rest, because it may later take over a
+        # partition with a suspect, together with healthy partitions.
         turns.is_new = is_owner and not seconds
     rests = turns.rests(now)
     suspected = hand_out.with_suspects(failing)

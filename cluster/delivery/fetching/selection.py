@@ -45,7 +45,8 @@ _TENANT_LOOKS = 4
 _SHORT_RUN = 64
 #: Small batches are joined up to this many records even for a member that has fewer credits.
 _MIN_AHEAD = 32
-#: A handler holds at most this many records that another member has lost, or as many as it handles at once.
+#: If another member died or fell silent with some records, a handler holds at most this many of them. A
+#: handler with a higher concurrency may hold as many as it handles at once.
 _FEW_LOST = 16
 
 
@@ -137,8 +138,8 @@ class Selection:
         self._judging = False
         self._end = 0  # The current flow's log ends at this offset.
         self._lease = holder.lease + 1
-        #: A run of one key is shorter than one call's share of the prefetch, so that the other calls get
-        #: other keys.
+        #: A run of one key's records must be shorter than one slot's share of the prefetch, so that the
+        #: prefetch has room for other keys, which keep the other slots busy.
         self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()
         #: A client that cannot read sparse batches gets the stored batches of the picked records, which are
@@ -155,8 +156,8 @@ class Selection:
 
     def with_known_keys(self, flows: Sequence[Flow]) -> Sequence[Flow]:
         """Read the archived keys of the records that members hold, and return the flows that may deliver."""
-        # A record with an unread key may belong to any tenant, and a tenant's limit covers all partitions of
-        # the group.
+        # If tenants have a limit, one unread key holds up all flows: its record may belong to any tenant, and
+        # a tenant's limit covers all partitions of the group.
         is_limited = self._group.definition.tenant_concurrency > 0
         waiting = set()
         for flow in self._group.busy_flows if is_limited else flows:
@@ -217,7 +218,7 @@ class Selection:
         if not self._retries:
             return None
         self._fetched.is_suspect = holder.alone and holder.is_isolated
-        # No more records will follow, so the handler should start its batch at once.
+        # This flag makes the handler start its batch at once, as no more records will follow.
         self._fetched.has_backlog = True
         return self._done()
 
@@ -242,7 +243,7 @@ class Selection:
                 self._lease_trial(others)
             self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
             if holder.in_flight > before:
-                share.debt = 0.0  # No first attempt is waiting, so the retries have not delayed any.
+                share.debt = 0.0  # Clear the debt, because these retries delay no first attempt.
             share.has_left_some |= any(
                 flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
             )
@@ -287,8 +288,8 @@ class Selection:
         if pick is None:
             return False
         offset, columns = pick
-        # A member starts records in the order of delivery, so a retry waits for the records ahead of it.
-        # Ordered partitions take turns instead.
+        # Count the records that must end before this retry can start, because a member starts records in the
+        # order of delivery. Ordered partitions take turns instead, so there the count is 0.
         ahead = 0 if isinstance(flow, OrderedFlow) else holder.in_flight - holder.concurrency
         share.add(flow.key, offset, ahead, partial(flow.is_with, holder, offset))
         self._reserve(flow, offset, columns)
@@ -381,8 +382,8 @@ class Selection:
             flow.raise_floor(min(state.start_offset, flow.stop))
             self._group.queue_event(Trimmed(flow, before, flow.window.floor))
         if state.rewrites.changed_at:
-            # Make the member fetch again, because it may have been kept free for a suspect that has now been
-            # removed.
+            # If a removed record was a suspect, the member may have been kept idle for it. Make the member
+            # fetch again in that case.
             self._came_to_due |= self._skips.pass_removed(self._reader, flow, state, self._now)
         self._judging = self._skips.judges(flow, state)
         self._end = min(state.next_offset, flow.stop)
@@ -564,8 +565,8 @@ class Selection:
             DamagedRowError: the batch is damaged.
         """
         if not self._holder.whole_only:
-            # Records behind the cursor are sent again one by one, so reading their neighbours would be
-            # wasted.
+            # Read ahead only from the cursor on. Records below the cursor are redelivered one by one, so
+            # their neighbours are not needed.
             ahead = max(self._holder.credits, _MIN_AHEAD) if offset >= flow.cursor else 0
             return self._cache.at(self._reader, *flow.key, offset, ahead)
         columns = self._cache.at(self._reader, *flow.key, offset)
@@ -631,7 +632,8 @@ class Selection:
                             break
                     self._take(flow, first, picks[-1][0] + 1)
                     if holder.whole_only:
-                        break  # Each run would carry its whole batch.
+                        # Stop after one run, because this client gets a whole stored batch for each run.
+                        break
                 elif not self._judge(flow):
                     break
                 front = flow.front(holder, self._stamp_us) if isinstance(flow, OrderedFlow) else flow.front()
@@ -640,8 +642,8 @@ class Selection:
                 raise
         if picks:
             self._pack(flow, picks)
-        # A failed record that follows the skipped records is due, and no other event may wake the member for
-        # it.
+        # If the loop stopped at a retry that is due, have the member fetch again, because no other event may
+        # come to wake it.
         self._came_to_due |= isinstance(front, Single)
 
     def _send_stored(self, flow: OrderedFlow | UnorderedFlow, run: Run, most: int) -> None:
@@ -672,7 +674,8 @@ class Selection:
                     slices = slices[:place]
                     break
         if any(it.joined for it in slices):
-            # Joined slices are sent as sparse batches, and a sparse batch cannot be sent in part.
+            # Keep only whole slices, or else the first slice. Joined slices are sent as sparse batches, and a
+            # sparse batch cannot be sent in part.
             slices = list(takewhile(lambda it: it.is_whole, slices)) or slices[:1]
         if slices:
             self._take(flow, slices[0].first, slices[-1].last + 1)
@@ -684,7 +687,7 @@ class Selection:
             return False
         by_acks = self._group.definition.semantics != Semantics.AT_MOST_ONCE
         if by_acks and not self._holder.in_flight and batches == 1:
-            return False  # Credits come with acks, and the member has nothing to acknowledge.
+            return False  # Waiting is useless: credits come with acks, and the member has nothing to ack.
         if self._lingered is None or batches > 1:
             self._holder.linger_until = self._now + self._group.settings.credit_linger
             return True
@@ -709,6 +712,6 @@ class Selection:
 
 
 def _lacks_copies(stored: Slice) -> bool:
-    # A search of the bytes finds every redriven copy, unless the batch was compressed when records were
-    # removed.
+    # A search for the mark finds every redriven copy, except in a batch with removed records, which the
+    # removal may have compressed.
     return bool(stored.joined) or (not stored.row.removed and redrives.MARK not in stored.data)

@@ -20,8 +20,8 @@ from holdfast.cluster.delivery.partition.retrying import Retry
 
 #: A suspect that is probably healthy gets this width, so any number of other records may run beside it.
 _UNLIMITED = 1 << 62
-#: A member's suspects are reviewed only once a 64th of them may have ended, so that an ack costs constant
-#: time.
+#: The leader reviews a member's suspects only once one in this many of their leases may have ended. That
+#: keeps the average cost of an ack constant.
 _REVIEW_EVERY = 64
 
 
@@ -61,8 +61,8 @@ class SuspectSearch:
     def __init__(self) -> None:
         self.aside: Holder | None = None
         self._held: dict[Holder, _Held] = {}
-        #: For each width, this holds the latest time at which a suspect was sent that a member went on to
-        #: settle.
+        #: This maps each width to the latest send time among the suspects of that width that were then
+        #: settled.
         self._passed: dict[int, int] = {}
 
     def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:
@@ -79,7 +79,8 @@ class SuspectSearch:
         if (held := self._held.get(holder)) is None:
             return False
         kept, count = _Held(holder.share.sent - holder.in_flight), len(held.suspects)
-        # A lease that was lent to a transaction ends later, and its end does not change the member's counts.
+        # Take the higher of two estimates, because the first misses a lease that was lent to a transaction:
+        # such a lease ends later, without changing the member's counts.
         may_have_ended = max(kept.ended - held.ended, count - holder.in_flight, 0)
         if may_have_ended < count // _REVIEW_EVERY and not holder.gone:
             return True
@@ -111,7 +112,8 @@ class SuspectSearch:
         heapify(heap)
         while heap and count < min(most, heap[0].width):
             it = heappop(heap)
-            # A handler has one call for each ordered partition, so further suspects would only wait there.
+            # A handler runs one call at a time in an ordered partition, so send it only one batch of that
+            # partition's suspects. Further suspects would only wait.
             is_serial = isinstance(it.flow, OrderedFlow) and holder.share.is_handler
             if is_serial and it.width < _UNLIMITED and of_flow[it.key] >= batch:
                 continue
@@ -134,8 +136,8 @@ class SuspectSearch:
         elif aside is None or aside.gone:
             self.aside = holder
         elif aside.alone and aside.in_flight:
-            # A record that was lost while it ran alone may crash its worker, so only one member at a time
-            # gets such records.
+            # The reserved member is running a suspect alone. A suspect of width 0 must wait for that member,
+            # because such suspects are likely to crash workers, and should not crash several at once.
             self.aside = holder if suspects[0].width else aside
         elif not holder.in_flight if aside.in_flight else aside.credits <= 0:
             self.aside = holder
@@ -145,7 +147,7 @@ class SuspectSearch:
         """Return a suspect's width, in view of the suspects that were settled since its loss."""
         passed = min((width for width, at in self._passed.items() if at >= row.due_us), default=_UNLIMITED)
         if not (row.width or passed):
-            # Pausing the whole process has revealed no record that crashes it, so the other suspects run
-            # without that pause.
+            # A suspect of width 0 has been settled since this loss, so pausing the whole process found no
+            # crash. Width 1 still runs this suspect alone, but without that pause.
             return 1
         return _UNLIMITED if passed < row.width else row.width

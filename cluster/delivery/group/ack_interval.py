@@ -6,7 +6,7 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.group_definition import Ordering, Semantics
 
-#: A member may delay its acks by this many times ``settle_delay``, up to the maximum.
+#: A member may delay its acks by this many times ``settle_delay``, but by at most ``_MAX_MS``.
 _DELAYS = 3
 _MAX_MS = 30
 #: Acks are delayed only if credits and ``max_unacked`` allow this many times the records in flight.
@@ -16,10 +16,10 @@ _HEADROOM = 8
 def ack_interval_ms(state: GroupState, holder: Holder) -> int:
     """Return the interval for the delivery that was just leased; 0 if anything depends on prompt acks."""
     definition = state.definition
-    # In other groups, an ack can free a key, a tenant or the window for another member.
+    # Other kinds of group need prompt acks, which can free a key, a tenant or the window for another member.
     if definition.ordering != Ordering.PARTITION or definition.semantics != Semantics.AT_LEAST_ONCE:
         return 0
-    # A delayed ack must not make a handled record lose its last attempt or its lease.
+    # These limits need prompt acks, or a handled record could use up its last attempt or outlast its lease.
     if definition.max_attempts or definition.max_lease_ms:
         return 0
     if definition.rate_limit:

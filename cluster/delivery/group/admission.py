@@ -60,15 +60,14 @@ class MemberAdmission:
             session.end(LimitExceededError(f"group {state.name!r} has {most} members, which is the maximum"))
             return
         if not present.sessions:
-            # Check for trimmed records here. Usually a fetch notices them, but a group without streams does
-            # not fetch.
+            # Pass the records that retention has removed. Usually a fetch does that, but this group had no
+            # streams, and so made no fetches.
             with state.context.read() as reader:
                 for partition in state.partitions:
                     self._progress.pass_trimmed(reader, partition, now)
         earlier, seated = present.arrive(session)
         if earlier is not None and earlier.stored is not None and session.hello.by_calls:
-            # A receiver takes over the stored lease that this leader has restored for the caller of
-            # `Receive`.
+            # This leader has restored the stored lease of a `Receive` call. The new receiver takes it over.
             session.holder, session.stored, session.renewed = earlier.holder, earlier.stored, earlier.renewed
             session.holder.gone, earlier = False, None
         self._sending.add(session)
@@ -109,11 +108,11 @@ class MemberAdmission:
         """Welcome a member: it keeps the records that it still works on, and its others are redelivered."""
         state = self.state
         if state.gathering and session.hello.holding and not state.members.seats[session.member].inherited:
-            # An earlier leader removed this member, and may have given its records to another member that has
-            # not returned yet.
+            # Postpone the welcome while the leader waits for returning members. An earlier leader removed
+            # this member, and may have given its records to a member that has not returned yet.
             return
-        # If partitions have owners, a member's records were kept for it as long as its seat was. Otherwise
-        # they are kept only while a new leader waits for returning members.
+        # Work out whether the member's records were kept for it. With partition owners, they are kept as long
+        # as its seat is. Otherwise they are kept only while a new leader waits for returning members.
         is_waited_for = state.members.seats[session.member].inherited if state.owned else state.gathering
         lease_recovery.continue_calls(state.partitions, session, now)
         try:
@@ -130,8 +129,8 @@ class MemberAdmission:
             session.end(UnavailableError(f"a batch is being repaired; {_JOIN_AGAIN}"))
             return
         if kept and state.definition.max_lease_ms:
-            # Claimed records have lease 0. Note that lease's start, because the member may never get a later
-            # lease whose timeout would end them.
+            # Claimed records have lease 0. Note its start, so that `max_lease_ms` ends it even if the member
+            # never gets another lease.
             session.holder.ages.note(0, now, state.definition.max_lease_ms / 1_000)
         earlier, session.earlier = session.earlier, None
         if earlier is not None:
@@ -148,7 +147,7 @@ class MemberAdmission:
         session.welcomed = session.assignment_due = True
         self._sending.spreading.note_free_slots(session)
         session.send(welcome=messages.welcome(session, state.definition, kept))
-        # This warning was raised when the start offsets were chosen, and no member was connected then.
+        # Send this warning now, because no member was connected when the start offsets were chosen.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
             session.send(notice=state.notice)
         if missed is not None:
@@ -259,8 +258,8 @@ class MemberAdmission:
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
-            # Another member may now handle the first records of a key's run again, so this member must not
-            # ack the later records afterwards.
+            # Another member may now handle a key's run again from its start. A new assignment keeps this
+            # member from acking the later records of that run.
             flows = (partition.flow for partition in state.partitions)
             if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
                 session.assignment_due = session.has_lost_run = True

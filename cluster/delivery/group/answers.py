@@ -146,8 +146,8 @@ class ProposalOutcomes:
         if (it := self.settling.in_flight) is not None and not (it.portions or it.charges):
             it.redeliveries.clear()  # The group was deleted, and its counts with it.
         self.settling.failed(now)
-        # An error that names "floor" means that the leader's copy of the group is wrong and settled too far
-        # ahead. Any other LIMIT_EXCEEDED means that a table is full.
+        # A LIMIT_EXCEEDED without "floor" means that a table is full. With "floor", the leader's copy of the
+        # group is wrong and has settled records too far ahead, so the group is reloaded below.
         if error.reason == "LIMIT_EXCEEDED" and "floor" not in error.metadata:
             for charge in self.settling.take_charges():
                 self._progress.uncharge(charge, error)
@@ -233,8 +233,8 @@ class ProposalOutcomes:
         state = self.state
         op = state.rebalance.ended()
         state.rebalance.changed(op)
-        # A reload may have applied this change before its answer arrived, and records may have been sent
-        # since then.
+        # Never lower the generation: a reload may have applied this change before its answer arrived, and
+        # records may have been sent since then.
         state.generation = max(state.generation, generation)
         state.topics_seen |= set(op.topics_seen)
         for lost in state.members.changed(op.join, op.leave, now):
@@ -245,7 +245,8 @@ class ProposalOutcomes:
             if partition is not None:
                 partition.flow.load(start.offset, (), ())
                 if notes_first_position(state.context.level(), state.definition.dead_letter_topic):
-                    # The stored row has the same value, but delivery may begin before that row is visible.
+                    # Set this now instead of reading it from the stored row, because delivery may begin
+                    # before that row is visible.
                     partition.flow.restart = Restart(generation, start.offset)
         moved = timed_out = 0
         for change in op.owners:

@@ -23,10 +23,10 @@ from holdfast.v1.groups_pb2 import RecordStatus
 RUNNING, WAITING = groups_pb2.RECORD_STATUS_RUNNING, groups_pb2.RECORD_STATUS_WAITING
 RETRYING, STUCK = groups_pb2.RECORD_STATUS_RETRYING, groups_pb2.RECORD_STATUS_STUCK
 
-#: Every call may take this many seconds, even if its worker has declared no time or a shorter one.
+#: A call never counts as stuck before this many seconds, even if its worker has declared a shorter time.
 _CALL_SECONDS = 300
-#: A worker gets this long to report a timeout or to start a due record. A failed record gets as long to
-#: succeed.
+#: A worker has this many seconds to report a timeout or to start a due record. A failed record counts as
+#: stuck if it has not succeeded this long after its first failure.
 _GRACE_SECONDS = 30
 #: A record with this many failed attempts is stuck.
 _FAILURES = 3
@@ -119,8 +119,8 @@ def _of_failed(row: RetryRow, now_us: int) -> RecordStatus:
         return STUCK
     if row.is_postponed:
         return WAITING if now_us < row.due_us + _GRACE_SECONDS * 1e6 else RETRYING
-    # A record that was lost with a member but has never failed is a suspect. The group's diagnosis reports
-    # suspects.
+    # A record that was lost with a member but has never failed is a suspect. It does not count as stuck,
+    # because the group's diagnosis reports suspects separately.
     is_suspect = row.losses and not row.attempts
     is_recent = now_us - row.first_failed_us < _GRACE_SECONDS * 1e6
     return RETRYING if is_suspect or is_recent else STUCK

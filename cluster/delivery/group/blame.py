@@ -33,8 +33,8 @@ Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 
 #: The error of a record that becomes a suspect ends with these words.
 NOT_CHARGED = "; it is being checked, and no attempt was charged"
-#: Each loss divides a suspect's width by this factor. So suspects take at most this many times as long as
-#: other records.
+#: Each loss divides a suspect's width by this factor. A larger factor would need fewer losses, but handling
+#: the suspects can take up to this many times as long as handling other records.
 FACTOR = 4
 
 
@@ -64,8 +64,8 @@ def for_loss(state: GroupState, session: Session, event: str, *, silent_at: floa
     is_proven = needs_proof and ran_alone(state, session)
     error = f"{event} while {'this record ran alone' if is_proven else 'it held this record'}"
     if is_proven or not needs_proof:
-        # The broker learns of the death of a `Receive` caller only by its silence. The cause LOST keeps a
-        # suspect under suspicion.
+        # Two kinds of silence count as a death (LOST). A `Receive` caller has no stream, so its death shows
+        # only as silence. And a suspect that ran alone needs the cause LOST to remain a suspect.
         is_lost = silent_at is None or session.hello.by_calls or (needs_proof and holder.alone)
         return Blame(_begun(state, session), LOST if is_lost else EXPIRED, error)
     lost: list[tuple[GroupPartition, list[int]]] = []
@@ -85,8 +85,8 @@ def for_loss(state: GroupState, session: Session, event: str, *, silent_at: floa
 def for_overrun(state: GroupState, session: Session, error: str) -> Blame:
     """Return the blame for records that a member has held for ``max_lease``."""
     holder = session.holder
-    # If the member claimed the suspect from an earlier leader, this leader cannot know whether the suspect is
-    # still waiting to run alone in its process.
+    # Do not blame a suspect that may still be waiting for the rest of its process to pause. That includes a
+    # suspect claimed from an earlier leader, whose member has no lease number yet.
     may_wait = holder.alone and (holder.is_isolated or not holder.lease)
     waits_to_run_alone = may_wait and not ran_alone(state, session)
     return NOBODY if waits_to_run_alone else Blame(_begun(state, session), EXPIRED, error)
@@ -100,7 +100,9 @@ def ran_alone(state: GroupState, session: Session) -> bool:
     if not holder.share.is_handler:
         return True
     if not (holder.alone and session.hello.announces_suspects):
-        return holder.alone  # A worker of an earlier release can run a suspect alone only within its group.
+        # A worker of an earlier release cannot pause its other groups, so running alone in this group must
+        # do.
+        return holder.alone
     return holder.is_isolated and any(it.flow.is_extended(holder) for it in state.partitions)
 
 
@@ -122,7 +124,7 @@ def _narrowed(
                 later[partition.key, offset] = row.width
             elif partition.flow.was_lost(offset):
                 second.append((partition.key, offset))
-    # A handler's prefetched records do not run, but any other member may work on all that it holds.
+    # A handler runs at most `concurrency` records. Any other member may work on all records that it holds.
     at_once = holder.concurrency if holder.share.is_handler else holder.in_flight
     together = max(len(later), min(later.values(), default=0))
     width = 0 if holder.alone else ceil(min(together, at_once) / FACTOR)

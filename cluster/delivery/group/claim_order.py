@@ -55,8 +55,8 @@ def keep_in_order(
     has_stayed_owner = isinstance(flow, OrderedFlow) and not resent_below
     if has_stayed_owner and not kept:
         return kept  # The same member gets all these records again, in order.
-    # Another member can have settled a claimed record only if that member got the partition, or the start of
-    # a key's run.
+    # Tell whether this member itself must have settled its settled claims. Another member can have settled
+    # them only after getting the partition, or the start of a key's run.
     has_settled_itself = has_stayed_owner or (earlier is not None and not earlier.has_lost_run)
     # This maps each key queue that has a claim to whether the member may keep the queue's next claim.
     is_whole: dict[int, bool] = {}

@@ -27,8 +27,7 @@ from holdfast.storage.flow_keys import flow_key
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2
 
-#: A diagnosis examines at most this many partitions. The next constant limits the rows that it reads to find
-#: them.
+#: A diagnosis examines at most this many partitions, and reads at most ``MOST_ROWS`` rows to find them.
 MOST_PARTITIONS = 8
 MOST_ROWS = 20_000
 #: A diagnosis samples this many batches to find the most common key, and as many records for the most common
@@ -36,8 +35,8 @@ MOST_ROWS = 20_000
 _SAMPLES = 8
 #: A diagnosis shows at most this many bytes of a name.
 _SHOWN = 64
-#: If fewer records than this fail, the diagnosis blames those records, unless their failures have paused
-#: every member.
+#: Failing calls count as a general failure only if at least this many records fail, or if the failures have
+#: paused every member. Otherwise the diagnosis blames the single records.
 _FAILING_RECORDS = 3
 _RECENT_SECONDS = 30.0
 
@@ -151,7 +150,8 @@ def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGrou
         found.error = _usual_error(rows.values())
         found.bottleneck, found.failing_share = groups_pb2.BOTTLENECK_FAILING, len(places) / len(calls)
     elif resting and not calls:
-        # An election or an operator's action has reloaded the group, and paused members make no new calls.
+        # A reload, after an election or an operator's action, has cleared the recent calls, and paused
+        # members make no new calls. So take the error from the stored retry rows.
         flows = islice((it.flow for it in group.state.partitions if it.flow.retrying), MOST_PARTITIONS)
         found.error = _usual_error(
             retries.read(reader, flow_key(group.state.name, *flow.key), offset)
@@ -277,8 +277,8 @@ def _first_that_waits(partition: GroupPartition) -> _Cause | None:
     flow, record = partition.flow, groups_pb2.BOTTLENECK_RECORD
     pause = flow.current_pause()
     if pause is not None:
-        # The pause counts as half of `max_unacked` records. So a key that fills most of the window is
-        # reported as the cause, instead of that key's first record.
+        # Weigh the pause as only half of `max_unacked` records. A key that fills most of the window then
+        # outweighs the pause, and is reported as the cause instead of that key's first record.
         return _Cause(max(1, flow.max_unacked // 2), record, partition, pause.offset)
     waiting = [offset for offset in flow.retrying if flow.leases.at(offset) is None]
     return _Cause(len(waiting), record, partition, waiting[0]) if waiting else None

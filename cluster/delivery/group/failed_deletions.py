@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 #: A group logs this warning at most once in this many seconds.
 _WARN_EVERY = 600.0
-#: A parser's error counts as a rejection from this attempt on, if the group would retry forever.
+#: If the group retries forever, a parser's error counts as a rejection from this attempt on.
 _PARSER_ATTEMPTS = 3
 
 _compile = lru_cache(maxsize=64)(Condition)
@@ -77,15 +77,16 @@ class FailedDeletions:
 
     def _is_rejection(self, charge: Charge, attempts: int) -> bool:
         if charge.cause == log_pb2.RETRY_CAUSE_PARK:
-            # In a group without a dead-letter topic, a Python client parks what it cannot decode.
+            # A park counts too, because without a dead-letter topic a Python client parks what it cannot
+            # decode.
             return charge.error.startswith((UNDECODABLE, *PARSER_ERRORS))
         if charge.cause == log_pb2.RETRY_CAUSE_NACK and not self._state.definition.max_attempts:
             return attempts >= _PARSER_ATTEMPTS and charge.error.startswith(PARSER_ERRORS)
         return charge.cause == log_pb2.RETRY_CAUSE_REJECT
 
     def _is_unknown(self, deletion: Subject, charge: Charge, now: float) -> bool:
-        # A settle cannot wait for the budget that all filters share. So it uses a budget of its own, and
-        # charges the cost to the shared budget later.
+        # A Settle cannot wait for the time budget that all filters share. So this check runs on its own
+        # budget, and charges the cost to the shared budget afterwards.
         if now != self._budget_at:
             self._budget, self._budget_at = Budget(), now
         evaluator, before = self._evaluator, self._budget.left

@@ -54,7 +54,8 @@ class FilterFailures:
         for offset in failed:
             if self._makes_letter(failures[offset]):
                 self._reject(flow, offset, failures[offset].error, now)
-                # The record is not sent despite this verdict, because it has just been marked as failed.
+                # DELIVER only keeps the record from being skipped. The record is not sent, because `_reject`
+                # has just marked it as failed.
                 left[offset - first] = Verdict.DELIVER
             else:
                 skipped.append(offset)

@@ -236,7 +236,7 @@ class LiveGroup:
         self.hear(session, now)
         session.leaving = True
         session.notify()
-        if not self.state.owned:  # Owned partitions must move before other members get their records.
+        if not self.state.owned:  # With owners, waking others is useless until the partitions move.
             self.notifications.wake()
 
     # -- records that members are done with ---------------------------------
@@ -301,8 +301,8 @@ class LiveGroup:
                 RecordsDelivered(self.state.name, topic, fetched.records, fetched.bytes)
             )
         if self.state.definition.semantics == Semantics.AT_MOST_ONCE:
-            # An at-most-once fetch settles its records before they are sent, and may unblock a handover.
-            # Propose both now.
+            # An at-most-once fetch queues acks for its records, and may unblock a handover. Propose the acks
+            # and the handover now, because the records are sent only once they are settled.
             self.proposing.propose_due(now)
         return fetched
 

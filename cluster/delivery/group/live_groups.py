@@ -211,7 +211,8 @@ class LiveGroups:
         if current is group:
             group.decided(claim, error, index, now)
         elif current is not None:
-            current.await_outcomes(index, now)  # The rebuilt group does not know the transaction.
+            # The rebuilt group does not know the transaction, so it must reload its rows.
+            current.await_outcomes(index, now)
         else:
             return
         self._after(current, now)
@@ -425,7 +426,7 @@ class LiveGroups:
                 self._set(name, now + _AFTER_A_FAULT)  # Otherwise only the next event would retry the work.
                 raise
             if name == _TOPICS:
-                break  # Other tasks run before the next step.
+                break  # Let other tasks run before the next step.
         return self._wheel[0][0] if self._wheel else None
 
     def _do_due(self, name: str, now: float) -> None:
@@ -437,7 +438,8 @@ class LiveGroups:
             return
         group = self.groups.get(name)
         if group is None:
-            # No member from an earlier leader has returned: load the group to remove their seats.
+            # This timer comes from `_scan`: no member of an earlier leader has returned. Load the group, so
+            # that it removes the seats of those members.
             group = self.groups[name] = LiveGroup(name, self._context, self._since)
             group.changed(0, now)
         group.tick(now)

@@ -195,8 +195,8 @@ class Loading:
         """Load the definition and the members from the rows."""
         state = self.state
         if rows.generation >= state.generation:  # Older rows may lack the partitions that were opened last.
-            # A position is deleted with its topic or group, so a new topic or group of the same name starts
-            # afresh.
+            # Drop the partitions whose stored positions were deleted with their topic or group, so that a new
+            # topic or group of the same name starts afresh.
             for key in [key for key in state.partitions.by_key if key not in rows.flows]:
                 state.remove(key)
                 state.reassign()
@@ -206,7 +206,8 @@ class Loading:
         state.topics_seen = rows.topics_seen
         if rows.definition is not None and rows.definition != state.definition:
             if rows.definition.ordering != state.definition.ordering:
-                # The old ordering was a default, and the group is empty: reopen its flows from the rows.
+                # A flow cannot change its ordering, so drop the flows and reopen them from the rows. This
+                # happens only to an empty group whose old ordering was a default.
                 for key in list(state.partitions.by_key):
                     state.remove(key)
             state.definition = rows.definition
@@ -320,8 +321,8 @@ class Loading:
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
         if self.state.owned:
-            # Only an owned partition gets a new alias. In other groups, a busy key still waits for an ack
-            # with the old alias.
+            # `give` assigns a new alias, which only an owned partition may get. In other groups, a busy key
+            # still waits for an ack that carries the old alias.
             self.state.give(partition, row.owner)
         else:
             for session in self.state.sessions_of(partition):

@@ -18,11 +18,10 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: One step reads this many records, at about 2 us each. The next constant is the pause between steps, in
-#: seconds.
+#: One step reads this many records, at about 2 us each. The constant below is the pause between steps.
 STEP = 1_024
 PAUSE = 0.010
-#: Reading ahead pauses this long after a damaged batch. A member's fetch gets the batch repaired.
+#: After a damaged batch, reading ahead pauses this long and leaves the repair to a member's fetch.
 _AFTER_DAMAGE = 1.0
 #: A chunk that is not cached counts as this many records in a step, because the cache miss starts a download.
 _MISS_COST = 64

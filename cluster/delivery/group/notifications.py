@@ -49,7 +49,7 @@ class Notifications:
             message = bus_pb2.SubscribeResponse()
             self.attach_confirmations(session, message.delivery)
             return message
-        # Committed offsets go first, so that a member that waits for a confirmation already has them.
+        # Send committed offsets first, so that a member knows them by the time its confirmation arrives.
         if confirmations and session.committed:
             return bus_pb2.SubscribeResponse(committed=self._committed(session))
         if confirmations and session.confirmed:

@@ -264,7 +264,7 @@ class Proposing:
                 try:
                     return self._dead_lettering.make(reader, charge, now)
                 except DamagedRowError as damage:
-                    # Report the damage here: the caller only retries, and no other code may read this row.
+                    # Report the damage here, as the caller only retries and the row may have no other reader.
                     state.context.damaged(damage)
                     raise
                 except NotLoadedError as miss:

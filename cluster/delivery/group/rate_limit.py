@@ -35,8 +35,8 @@ class RateLimit:
     def available(self, now: float) -> int:
         """Return how many records the rate allows now. The group must have a rate."""
         rate, due = self._rate, self._history.due
-        # Cap the wait at one burst. It could be longer after the rate was raised, or after the clock was set
-        # back.
+        # Cap the wait at the time that one burst takes. The stored wait can exceed that time after the rate
+        # was raised, or after the clock was set back.
         if due.get(self._name, now) > (latest := now + rate.burst * rate.interval):
             due[self._name] = latest
         if self.wake_at is not None:
@@ -54,9 +54,9 @@ class RateLimit:
         """Return how many records a member may be sent now. A member that the rate refuses is woken later."""
         rate, holder = self._rate, session.holder
         slots = holder.credits
-        # Limit the prefetch, because prefetched records would all start at once after a slow call. A member
-        # that handles several ordered partitions in parallel is exempt, or the records behind one slow call
-        # would fill its slots.
+        # Limit the prefetch, because prefetched records would all start at once after a slow call. Exempt a
+        # member that handles several ordered partitions in parallel: the records behind one slow call would
+        # use up its limit, and leave its other slots idle.
         if holder.share.is_handler and (holder.concurrency == 1 or not self._state.owned):
             slots = min(slots, holder.concurrency + rate.burst - 1 - holder.in_flight)
         if slots > 0 and (available := self.available(now)) > 0:

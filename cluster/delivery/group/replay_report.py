@@ -12,7 +12,7 @@ from holdfast.v1 import replays_pb2 as pb
 
 #: An end that is further away than a hundred years is not reported.
 _MAX_SECONDS = 100 * 365 * 86_400
-#: The report blames live records for holding up a replay only once the replay is this old.
+#: The report says that live records hold up a replay only once the replay is this old.
 _PATIENCE_US = 30_000_000
 _SHOWN_TOPICS = 5
 

@@ -17,7 +17,7 @@ NO_OFFER = bus_pb2.ReplayOffer()
 #: A replay with a rate sends its records in steps of this many seconds, because each message costs the leader
 #: more than the records in it.
 _STEP_S = 0.1
-#: A replay that was held up catches up by at most this many seconds.
+#: A replay that was held up may exceed its rate to make up for at most this many seconds.
 _CATCH_UP_S = 0.15
 
 

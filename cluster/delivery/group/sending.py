@@ -164,7 +164,8 @@ class Sending:
             return owed
         replay = self._state.replay
         allowed = None if replay is None else replay.allowance(now)
-        # At-most-once records have no leases, so the leader cannot see whether a member has free slots.
+        # Spreading needs to know a member's free slots, which the leader infers from leases. At-most-once
+        # records have no leases, so they are not spread.
         if allowed is None and not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE:
             allowed = self.spreading.allowance(session, now)
         if not session.accepts_records or self._state.gathering or session.assignment_due:
@@ -172,7 +173,8 @@ class Sending:
         if self.definition.rate_limit and allowed != 0:
             allowed = min(self.rate_limit.allowance(session, now), allowed or session.holder.credits)
         if allowed == 0:
-            # The member will be woken when it may get records again. It must receive its assignment first.
+            # Pass the turn on. The member is woken when it can get records again, for example once it has
+            # received its assignment.
             session.holder.linger_until = None
             self.turns.pass_on(session)
             return None
@@ -184,7 +186,7 @@ class Sending:
                 reader, self, session.holder, context.cache, room, now, context.stamp_us()
             )
         except DamagedRowError:
-            self.turns.pass_on(session)  # This member waits for the batch's repair.
+            self.turns.pass_on(session)  # This member must wait for the batch's repair.
             raise
         finally:
             session.holder.credits += withheld
@@ -329,7 +331,7 @@ class Sending:
                 self._progress.end_exhausted(partition, now)
             elif isinstance(event, Cold) and flow.topic not in fetching:
                 # One request per topic suffices, because the cache prefetches the topic's other chunks if it
-                # has room. A damaged chunk never arrives, so its request does not count.
+                # has room. But if this chunk is damaged and will never arrive, request another chunk too.
                 error = self._notifications.wake_after_fetch(event.chunk, now)
                 if error is None or error.retriable:
                     fetching.add(flow.topic)

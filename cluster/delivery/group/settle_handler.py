@@ -33,7 +33,7 @@ from holdfast.errors import (
 from holdfast.storage.retries import MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: The stored cause for each kind of nack. A release is charged only if the record was released too often.
+#: This maps each kind of nack to its stored cause. Only a release that is repeated too often is charged.
 NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
     bus_pb2.NACK_KIND_RETRY: log_pb2.RETRY_CAUSE_NACK,
     bus_pb2.NACK_KIND_PARK: log_pb2.RETRY_CAUSE_PARK,
@@ -83,7 +83,8 @@ class Acks:
                 self._settling.end_spacing()
             tally = handler.tally
             if message.nacks:
-                # Charged records are counted when the log has decided whether they become dead letters.
+                # Leave out the charged records, which are counted once the log has decided whether they
+                # become dead letters.
                 others = held - session.holder.in_flight - tally.acked - tally.charged
                 self._progress.count_returned(Cause.FAILURE if tally.charged else Cause.HANDOVER, others, now)
             for place in tally.failed:
@@ -187,8 +188,8 @@ class SettleHandler(NamedTuple):
                 session.confirm(message.number)
             elif message.number or refusals:
                 session.send(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
-            # The earlier record may be handled again, so the member must forget its late ack. A new
-            # assignment makes it do so.
+            # After a refused ack behind an unsettled record, that earlier record may be handled again. A new
+            # assignment then makes the member forget the refused ack, so that the order is kept.
             session.assignment_due |= self.tally.has_late_follower
 
         receipt = Receipt(answer)
@@ -229,7 +230,7 @@ class SettleHandler(NamedTuple):
                 self.settling.floor(flow.key, floor, self.now)
             partition.settled_by(self.session, max(end for _, end in outcome.settled))
         else:
-            # This ack is a repetition, and the first ack may not be durable yet.
+            # This ack repeats an earlier ack that may not be durable yet, so its answer waits for that ack.
             self.settling.follow(flow.key, receipt)
         # A lease ends even if its ack settles nothing, as after a seek.
         self.progress.lease_ended(partition)
@@ -257,8 +258,8 @@ class SettleHandler(NamedTuple):
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
         if nacked.charge is not None:
             released = kind == bus_pb2.NACK_KIND_RELEASE
-            # Store a traceback only from this feature level on, because an older broker could not erase it
-            # from its log.
+            # Store a traceback only from this feature level on, because an older broker could not erase the
+            # traceback from its log.
             keeps_traceback = nack.error and self.level() >= TRACEBACKS.level
             charge = Charge(
                 partition.key,

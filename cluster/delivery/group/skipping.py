@@ -140,7 +140,8 @@ class Skipping:
         """Skip a run of removed records at the cursor, and return the cost. At the floor, all go at once."""
         first, end = flow.cursor, min(hole.next_offset, flow.stop)
         if first < flow.seen:
-            # Removed records below ``seen`` were settled by ``pass_removed``, or members still hold them.
+            # Only move past the records below ``seen``: ``pass_removed`` has settled them, or members still
+            # hold them.
             end = min(end, flow.seen)
         else:
             if first > flow.window.floor:
@@ -158,7 +159,7 @@ class Skipping:
             with self._state.context.read() as reader:
                 state = partitions.read_state(reader, *flow.key)
         except DamagedRowError:
-            return True  # The fetch meets the damage again, and reports it.
+            return True  # Returning True causes a fetch, which meets the damage again and reports it.
         return state is not None and state.rewrites.changed_at != flow.rewritten_at
 
     def pass_removed(self, reader: Reader, flow: Flow, state: PartitionState, now: float) -> bool:
@@ -267,7 +268,8 @@ class Skipping:
         partition = self._state.partitions.get(key)
         if partition is None:
             return False
-        # An operator who redrives after a seek wants the record to be delivered.
+        # Only a copy from before the seek counts. An operator who redrives after a seek wants the copy to be
+        # delivered.
         restart = partition.flow.restart
         return row.appended_at < restart.at and restart.offset <= offset
 
@@ -295,7 +297,7 @@ class Skipping:
 
     def _report(self, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
         name, replay = self._state.name, self._state.replay
-        if replay is not None:  # A replay's estimated end counts skipped records too.
+        if replay is not None:  # Count skipped records too, because a replay's estimated end includes them.
             self._state.throughput.note(len(verdicts) - verdicts.count(Verdict.DELIVER), now)
         if Verdict.REDRIVEN in verdicts:
             offsets = tuple(at for at, verdict in enumerate(verdicts, first) if verdict == Verdict.REDRIVEN)

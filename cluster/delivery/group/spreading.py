@@ -34,8 +34,8 @@ class Spreading:
         if session in self._since and (ended := held - session.holder.in_flight) > 0:
             seconds = (now - self._since[session]) * min(held, session.holder.concurrency) / ended
             self._since[session] = now
-            # A handler that has become slow releases many records at once, so a Settle with nacks never
-            # counts as quick.
+            # A Settle with nacks never counts as quick. A handler that has become slow releases many records
+            # at once, which would look like high speed.
             (self._quick.discard if has_nacks or seconds > _QUICK_SECONDS else self._quick.add)(session)
 
     def remove(self, session: Session) -> None:

@@ -60,9 +60,10 @@ def restore(state: GroupState, stored: dict[str, bytes], since: float, now: floa
         return
     with state.context.read() as reader:
         history = applied_history(reader)
-    # If two rows name a record, the older lease has ended.
+    # Restore the newest lease first, because if two rows name a record, the older lease has ended.
     for member in sorted(leases, key=lambda member: -leases[member].began_us):
-        # After a restore, a recovery or a promotion, no caller can settle a lease of the old history.
+        # Skip the leases of another history, which no caller can settle after a restore, a recovery or a
+        # promotion.
         if history.startswith(leases[member].history):
             _restore(state, state.members.seats[member], leases[member], since, now)
 
@@ -72,7 +73,7 @@ def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: f
     # The log's clock may have been rewound since the lease began, which must not prolong the lease.
     stamp_us = max(state.context.stamp_us(), lease.began_us)
     timeout = state.definition.ack_timeout_ms / 1_000
-    # The caller could not extend its lease while there was no leader.
+    # Let no lease end before this time, because the caller could not extend it while there was no leader.
     earliest = since + min(timeout, seat.grace_ms / 1_000)
     ends: dict[PartitionKey, dict[int, float]] = defaultdict(dict)
     for each in lease.records:

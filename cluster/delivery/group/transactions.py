@@ -109,7 +109,7 @@ class Transactions:
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)
             if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # A seek gives an owned partition a new alias, and outdates the transaction's floor.
+                # A new alias means that a seek has happened, which outdates the transaction's floor.
                 same_alias = partition.alias == claim.partitions[partition]
                 if same_alias and claim.floors.get(flow.key) == flow.window.floor:
                     flow.durable = flow.window.floor

@@ -25,8 +25,8 @@ BATCH_OVERHEAD = 3_000
 _SPARE_PARTITIONS = 1_024
 #: The approximate bytes of a record's framing in a message.
 _FRAME = 16
-#: The cache also keeps records of at most this average size in encoded form. For larger records, that saves
-#: little time.
+#: Records of at most this average size are also cached in encoded form. Caching larger records that way would
+#: save little time.
 _SMALL = 512
 #: A hole is read in parts of this many blank records.
 _HOLE_PART = 256
@@ -92,7 +92,8 @@ class Columns:
         self.base = row.base_offset
         self.end = row.next_offset
         self.batch = batch
-        #: The batch may hold redriven copies, so every group judges its records.
+        #: If true, the batch may hold redriven copies, so even a group without a filter must check its
+        #: records.
         self.has_copies = may_have_copies(batch)
         self.values = batch.values
         self._keys = batch.keys if batch.has_keys else None

@@ -46,8 +46,8 @@ def check_offsets(
     def may_be_lost(place: Reached) -> bool:
         topic_id, partition, offset = place
         state = partitions.read_state(reader, topic_id, partition)
-        # Once retention has removed the records around the fork of the histories, the fork's offset is
-        # unknown.
+        # Also assume a loss if retention has trimmed past the entry at which the histories fork, because the
+        # offset of the fork is unknown then.
         return offset > 0 and (
             state is None
             or state.trimmed_at > fork

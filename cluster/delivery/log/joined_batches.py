@@ -12,7 +12,7 @@ from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.v1 import batch_views_pb2, records_pb2
 
-#: Only batches up to these limits are joined. For larger batches, the fixed cost hardly matters.
+#: Only batches up to these limits are joined, because joining larger batches would save little.
 SMALL_BYTES, SMALL_RECORDS = 4_096, 16
 
 #: A small batch begins with its count (2 bytes) and its checksum (5 bytes), unless it is compressed.
@@ -51,7 +51,8 @@ def join_batches(batches: Sequence[bytes]) -> bytes:
     payloads = encoded.payloads[:]
     if list(map(google_crc32c.value, payloads)) != encoded.checksums[:]:
         raise CorruptBatchError("the CRC-32C of a stored batch does not match")
-    # Protobuf appends the columns of concatenated messages. The rest of this function aligns the columns.
+    # Parsing concatenated messages appends their columns. The rest of this function realigns the columns that
+    # some batches leave out.
     joined = records_pb2.Records.FromString(b"".join(payloads))
     parts = batch_views_pb2.DecodedBatchesView.FromString(wire).batches[:]
     count = len(joined.values)

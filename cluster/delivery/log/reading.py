@@ -105,7 +105,7 @@ def read_step(
             return step
         step.rows += 1
         if window is not None and not may_lie_in(window, row):
-            # Only append times rise with the offset. A record with an earlier event time may still follow.
+            # Only a window of append times can end here, because only append times rise with the offset.
             if window.basis == "append" and row.append_time_us >= window.to_us:
                 step.finished = True
                 return step

@@ -68,8 +68,8 @@ def window_of(
             end = window.stored_stop(reader, ref, state, _SEARCHED_ROWS // topic.partitions)
         if window.missed and asked.start.HasField("time_us"):
             raise _start_removed(ref, state)
-        # A time maps to different offsets in each partition, so only a window of offsets is refused as
-        # reversed.
+        # Refuse a reversed window only if it was given in offsets. A window of times can be merely empty in
+        # this partition.
         if end < start and window.times is None:
             raise invalid(
                 "end", f"the end, offset {end}, lies before the start, offset {start}, in {ref.topic!r}"

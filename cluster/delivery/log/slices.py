@@ -137,7 +137,8 @@ def join_following(
     try:
         return _join(start, rows, batches)
     except CorruptBatchError:
-        # A batch that was damaged before it was stored passes the row's hash check. End the join before it.
+        # The row's hash does not reveal damage from before the batch was stored. End the join before the
+        # damaged batch.
         intact = list(takewhile(matches_checksum, batches))
         return _join(start, rows[: len(intact)], intact)
 

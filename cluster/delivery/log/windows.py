@@ -120,12 +120,13 @@ class Window:
         kind = self._end.WhichOneof("position")
         if kind is None or (kind == "offsets" and ref.partition not in self._end.offsets.offsets):
             return None
-        # The end is unknown in two cases: a late event may lie at any offset, and a following reader's end
-        # time may lie in the future.
+        # An end time gives no offset in two cases. By event time, a late event may lie at any offset. With
+        # ``follow=True``, the end time may lie in the future.
         if kind == "time_us" and (follow or self._basis == "record"):
             return None
         stop = self._offset(reader, ref, state, self._end)
-        # The times and log indexes inside a gap are unknown, so the window includes the whole gap.
+        # If the window ends inside a gap in the archive, include the whole gap, because the times and log
+        # indexes inside a gap are unknown.
         gap = (
             archive.chunk_at(reader, ref.topic_id, ref.partition, stop)
             if kind in ("cut", "time_us")

@@ -16,11 +16,11 @@ from holdfast.v1 import bus_pb2
 #: The supported protocol versions: 0 for clients without leases, and the current one.
 PROTOCOLS = (0, 2)
 
-#: A member may declare at most this concurrency. The search for a record that crashes workers starts at that
-#: width.
+#: A member may declare at most this concurrency, because the search for a record that crashes workers starts
+#: from the member's concurrency.
 MAX_CONCURRENCY = 10_000
 
-#: A returning member may claim at most this many records. The next constant limits their partitions.
+#: A returning member may claim at most this many records, in at most ``MAX_HELD_PARTITIONS`` partitions.
 MAX_HOLDING = 200_000
 MAX_HELD_PARTITIONS = 16_384
 

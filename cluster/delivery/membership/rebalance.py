@@ -212,10 +212,11 @@ class Rebalance:
         if flow.owner not in members:
             return True
         if self.members.awaits(flow.owner):
-            return False  # Only the owner knows which records an earlier leader sent it.
+            return False  # Wait for the owner, which alone knows which records an earlier leader sent it.
         session = self.members.sessions.get(flow.owner)
         if session is not None and not session.hello.protocol:
-            return True  # A client of protocol 0 cannot be asked to release the partition.
+            # Move at once, because a client of protocol 0 cannot be asked to release a partition.
+            return True
         if not flow.held:
             return True
         at = self.draining.get(key)

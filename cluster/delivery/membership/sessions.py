@@ -16,8 +16,7 @@ from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.errors import HoldfastError
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Once this many messages are queued for a client that does not read them, the broker stops reading its
-#: requests.
+#: Once this many messages are queued for a client, the broker stops reading that client's requests.
 MAX_WAITING = 1_024
 
 

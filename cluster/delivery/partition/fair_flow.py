@@ -57,7 +57,7 @@ class FairFlow(KeyedFlow):
         self._failed: Counter[int] | None = None
         #: This caches the result of ``_queues_ahead``. None means that the result must be computed again.
         self._ahead: dict[int, int] | None = None
-        #: The ready queues that the current pick has left to another holder; see ``UnstoredAcks``.
+        #: The current pick skips these ready queues, which are kept for another holder; see ``UnstoredAcks``.
         self._blocked: list[int] = []
         super().__init__(key, topic, definition)
         self.leases = TenantLeases(limits)

@@ -22,8 +22,8 @@ from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2
 
-#: A record counts as failed once a session has released it this often without pausing. Otherwise the record
-#: could be delivered and released forever.
+#: A record counts as failed once one session has released it this often, with no pause of the session in
+#: between. Otherwise the record could be delivered and released forever.
 MOST_RELEASES = 100
 
 #: A run of offsets gets at most this many refusals. The last one covers the rest of the run.

@@ -51,8 +51,8 @@ class FlowRows(ABC):
         #: This is the group's last seek. The group skips a redriven copy if that seek makes it read the
         #: original again.
         self.restart = Restart()
-        #: Members died or fell silent while they held these records. First offsets and ends of ranges
-        #: alternate.
+        #: These are the records that members held when they died or fell silent. The tuple holds ranges,
+        #: flattened as (first, end, first, end, ...).
         self.lost: tuple[int, ...] = ()
         #: This is the floor that the log has stored, which lags behind ``window.floor``. The group sets it
         #: from the log's answers.
@@ -64,9 +64,9 @@ class FlowRows(ABC):
         self.cursor = 0
         #: The flow tracks no record from this offset on. The value is never below the cursor.
         self.seen = 0
-        #: If true, records far ahead are already settled, as at the start of a named replay. Only
-        #: ``notice_gaps`` moves ``seen`` past them, because records below ``seen`` take more work and are
-        #: exempt from ``max_retrying``.
+        #: If true, records far ahead are already settled, as at the start of a named replay. ``seen`` then
+        #: passes them only gradually, in ``notice_gaps``, because every record below ``seen`` takes the slow
+        #: path and is exempt from ``max_retrying``.
         self.has_gaps = False
         #: Records below this offset have been checked for skipping, so the cursor may advance to it.
         self.judged = 0
@@ -82,7 +82,7 @@ class FlowRows(ABC):
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
         self._releases: dict[int, tuple[Holder, int, int]] = {}
-        #: These undecided transactions hold leases in this flow. The next field has their offsets that
+        #: These undecided transactions hold leases in this flow. ``_let_go`` has those of their offsets that
         #: members have acked or nacked meanwhile.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()

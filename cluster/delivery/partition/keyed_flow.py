@@ -214,7 +214,8 @@ class KeyedFlow(Flow):
             return True
         if offset in self.leases.held:
             if offset in self._ghosts:
-                # A record that was removed meanwhile has lost its key, but its lease still holds the queue.
+                # The lease predates a seek, so queue the record behind it. Take the queue id from the lease,
+                # because a record that was removed meanwhile has lost its key.
                 self.key_queues.defer(self.leases.held[offset][2], offset)
             return True
         row = self.retrying.get(offset)
@@ -299,7 +300,7 @@ class KeyedFlow(Flow):
         return len(set(queue_ids)) < len(queue_ids)
 
     def _goes_round(self, it: Lease) -> bool:
-        # Do not count a release that an earlier record of the same key has caused by failing.
+        # Do not count the release if the failure of an earlier record with the same key has caused it.
         queue = self.key_queues.queues.get(it.queue_id)
         return not (queue and queue[0] < it.first) and super()._goes_round(it)
 
@@ -369,8 +370,8 @@ class KeyedFlow(Flow):
     def _may_hold(self, lease: Lease) -> bool:
         queue_id = lease.queue_id
         queues = self.key_queues.queues
-        # Two claimed records can have the same key. Either an earlier leader sent both as a run, or it sent
-        # the second record after an ack of the first that never reached the log.
+        # Refuse a busy key, unless only other claims hold it. Two claims can share a key if an earlier leader
+        # sent both as a run, or sent the second after an ack of the first that never reached the log.
         if queue_id in queues and (queue_id not in self._claimed or queues[queue_id] is not None):
             return False
         if queue_id:

@@ -83,11 +83,11 @@ class Holder:
     pauses: int = 0
     #: The member's stream has ended, or wants no more records.
     gone: bool = False
-    #: If set, this holder is a transaction of the given member, and only the transaction's outcome ends its
-    #: leases.
+    #: If set, this holder is a transaction that has borrowed its leases from this member. Only the
+    #: transaction's outcome ends those leases.
     lender: Holder | None = None
 
-    # The scheduler and the flows update the fields below. This one counts the leased records of all flows.
+    # The scheduler and the flows update the fields below. ``in_flight`` counts leased records in all flows.
     in_flight: int = 0
     #: The lease number of the last delivery, or 0 before the first.
     lease: int = 0

@@ -95,8 +95,8 @@ class OrderedFlow(Flow):
         ):
             self._renounce(holder, 0, offset + 1, _LAST)
             behind = self.leases.take(holder, 0, offset + 1, _LAST)
-            # The member's transactions may still fail, and their records must then be delivered before the
-            # later records.
+            # Include the records in the member's open transactions. If such a transaction fails, its records
+            # must be delivered again before the later records.
             lent = [it for to in self._transactions if to.lender is holder for it in self.leases.of(to)]
             again = behind + [it for it in lent if it.first >= offset]
             if again:

@@ -6,8 +6,8 @@ from collections.abc import Hashable
 from itertools import islice
 from typing import NamedTuple
 
-#: At most this many rates are tracked. Beyond that, the least recently served name is forgotten, and may get
-#: one extra burst.
+#: At most this many rates are tracked. Beyond that, the least recently served tenant or group is forgotten,
+#: and can get one extra burst.
 MOST_RATED = 100_000
 
 
@@ -39,7 +39,7 @@ class RateHistory:
         """Count delivered records."""
         due = self.due
         due[name] = max(due.pop(name, now), now) + records * rate.interval
-        # Up to two entries are evicted for each new one, so expired entries go soon.
+        # Each call adds at most one entry and evicts up to two, so expired entries cannot pile up.
         for oldest in list(islice(due, 2)):
             if due[oldest] > now and len(due) <= MOST_RATED:
                 break

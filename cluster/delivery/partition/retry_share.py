@@ -10,8 +10,7 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 
-#: The leader measures the time of at most this many retries beyond the member's concurrency, because each
-#: fetch checks all of them.
+#: The leader times at most ``calls`` plus this many retries of a member, because each fetch checks them all.
 _MOST_QUEUED = 128
 #: The measured times decay by this factor with each retry that ends.
 _FADING = 0.9
@@ -23,8 +22,8 @@ class RetryShare:
 
     #: The number of retries that the member can run at once.
     calls: int = 1
-    #: If true, the member settles after each call. Other members may wait for more records before they settle
-    #: any.
+    #: If true, the member is a handler, which settles after each call. Other members might wait for more
+    #: records before they settle any.
     is_handler: bool = False
     #: The member has got no record since it paused, so a single credit means a circuit breaker's trial.
     has_paused: bool = False
@@ -65,7 +64,8 @@ class RetryShare:
             return 0
         most, half = min((in_flight + credits) / 2, self.calls + _MOST_QUEUED), self.calls / 2
         if self._running_seconds:
-            # Quick retries spend most of their time queued, so more are needed to occupy half the calls.
+            # Quick retries spend most of their time queued in the member. Scale by the ratio of held time to
+            # running time, so that running retries occupy half of the slots.
             most = min(most, half * self._held_seconds / self._running_seconds)
         elif self.is_handler and not self._held_seconds:
             most = min(most, half)
@@ -75,6 +75,6 @@ class RetryShare:
         """Return how many retries may follow when no first attempt can be sent."""
         if not self.is_handler:
             return credits
-        # Keep half of the calls free while first attempts run, because an ack may release the next record of
-        # a key.
+        # While first attempts run, keep half of the slots free of retries, because an ack can unblock the
+        # next record of a key, which then needs a slot.
         return (self.calls // 2 if in_flight > len(self.held) else self.calls) - len(self.held)

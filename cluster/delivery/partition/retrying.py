@@ -30,7 +30,7 @@ class Retry(msgspec.Struct):
     armed: bool = False
     #: The record's tenant, in groups with tenants.
     tenant: int = 0
-    #: If the record is a suspect, a member may hold this many records including it. See ``group/blame.py``.
+    #: A member that holds this suspect may hold at most this many suspects in total. See ``group/blame.py``.
     width: int = 0
 
     @property

@@ -11,7 +11,8 @@ from holdfast.storage.retries import State
 #: After a slow suspect, other records go first for a time between these bounds, in seconds. Quicker suspects
 #: follow each other at once.
 _MIN_REST, _MAX_REST = 10.0, 600.0
-#: A suspect goes first until it has failed this often, so that repeated crashes affect few other records.
+#: A suspect goes before other records until it has failed this often. After that, other records go first for
+#: a while after each crash, so that repeated crashes do not starve them.
 _KILLS = 3
 
 
@@ -19,8 +20,8 @@ _KILLS = 3
 class SuspectTurns:
     """Lets other records go first for as long as the last suspects have taken."""
 
-    #: If true, other records have not yet been given priority to make up for the downtime that a suspect may
-    #: have caused.
+    #: If true, the member has had no rest yet for the downtime that a crashing suspect may have caused.
+    #: During a rest, other records go before suspects.
     is_new: bool = True
     #: When the member was sent its last suspect.
     began: float | None = None

@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.rates import MOST_RATED, Rate, RateHistory
 from holdfast.cluster.group_definition import Definition
 
-#: A step back of more than this many seconds means that the clock was reset.
+#: If the time goes back by more than this many seconds, the clock counts as reset.
 _CLOCK_SET_BACK = 1.0
 #: After a retry, a tenant's first attempts have priority for at most this many seconds.
 _MAX_YIELD = 60.0

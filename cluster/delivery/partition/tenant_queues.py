@@ -12,8 +12,8 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.offset_queue import OffsetQueue
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 
-#: At most this many tenants have records queued in a partition. The cursor continues when a tenant's queue is
-#: empty.
+#: At most this many tenants have records queued in a partition. At the limit, the cursor stops until one
+#: tenant's queue becomes empty.
 MOST_TENANTS = 10_000
 
 

@@ -31,17 +31,17 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import log_pb2
 
-#: The acks are proposed early once this many chunks of settled records are queued. The next constant does the
-#: same for charges.
+#: A proposal is made early once this many chunks of settled records, or ``ENOUGH_CHARGES`` charges, are
+#: queued.
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
-#: Acks that no caller waits for are stored once in this many settle delays, because a log entry costs three
-#: brokers as much as delivering a few hundred records. All groups propose at the same times, so they share
-#: the entry.
+#: Acks that no caller waits for are stored only once in this many settle delays, because one log entry costs
+#: a cluster of three as much as delivering a few hundred records. All groups propose at the same times, so
+#: they share the entry.
 SPACING = 10
-#: The acks of fewer than `FEW_RECORDS` records wait for the longer spacing. More unstored acks would show as
-#: lag, and a crash would redeliver their records.
+#: While fewer than `FEW_RECORDS` records are acked, `LONG_SPACING` replaces `SPACING`. More acks must not
+#: wait that long, because they would show as lag, and a crash would redeliver their records.
 FEW_RECORDS, LONG_SPACING = 256, 50
 
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
@@ -103,8 +103,9 @@ class Settling:
         self.filter_failure: log_pb2.FilterFailure | None = None
         #: The group is a named replay that counts its outcomes.
         self.counts_handled = False
-        #: These redeliveries, by cause, are not stored yet. They are counted when a lease ends, because a
-        #: leader forgets a group whose only member has died. Only a returning member reports what it held.
+        #: These counts of redeliveries, by cause, are not stored yet. A redelivery is counted as soon as its
+        #: lease ends, because a leader forgets a group whose only member has died. After a change of leader,
+        #: it is counted only if the member returns and reports what it held.
         self.redeliveries: Counter[str] = Counter()
         self._counts_due_at = 0.0
         self._group = group
@@ -373,7 +374,7 @@ class Settling:
                 kept.append(charge)
                 continue
             if charge.dead and now < self._no_room_until:
-                self._held += 1  # Otherwise every operation would build this dead letter in vain.
+                self._held += 1  # Hold the charge, or every operation would build this dead letter in vain.
                 kept.append(charge)
                 continue
             try:

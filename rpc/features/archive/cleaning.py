@@ -27,12 +27,14 @@ from holdfast.v1 import log_pb2
 logger = logging.getLogger(__name__)
 
 _LIST_EVERY_S = 86_400.0
-#: An unanswered upload may arrive this much later: obstore retries for 180 s, and gives a request 30 s.
+#: An upload that got no answer can still reach the store for this long: obstore retries for 180 s, and gives
+#: a request 30 s.
 _LATE_UPLOAD_S = 300.0
-#: A frozen broker or mount can exceed any timeout. So the leader lists the archive this long after it has
-#: deleted an abandoned upload.
+#: A frozen broker or mount can finish an upload after any timeout. To find such an object, the leader lists
+#: the archive again this long after it has deleted an abandoned upload.
 _LIST_AGAIN_S = 600.0
-#: A deletion waits this long for connected members to confirm the log, and polls at the second interval.
+#: A deletion waits ``_CONFIRM_S`` for connected brokers to confirm the log, and polls every
+#: ``_CONFIRM_POLL_S``.
 _CONFIRM_S, _CONFIRM_POLL_S = 2.0, 0.02
 
 
@@ -64,8 +66,8 @@ class Cleaner:
         self._listed_at = -math.inf
         #: Listings are frequent until this time.
         self._late_until = -math.inf
-        #: This maps each dead object to the log index at which this node first saw it dead. The index is
-        #: fixed, so even a lagging member reaches it.
+        #: This maps each dead object to the log index at which this node first saw it dead. Deletion waits
+        #: for all brokers to reach that index, which stays fixed so that even a lagging broker reaches it.
         self._dead_at: dict[int, int] = {}
         self.late_upload_s = _LATE_UPLOAD_S
         #: This maps each object that has never held a chunk to the monotonic time until which its upload may
@@ -108,10 +110,10 @@ class Cleaner:
         now_us = self._bridge.stamp_us()
 
         def is_due(row: ObjectRow) -> bool:
-            # A time far in the future comes from a wrong clock, and must not delay the object's deletion.
+            # Use `abs`, so that a future time from a wrong clock does not delay the deletion.
             return row.topic_id in at_once if at_once else abs(now_us - row.since_us) >= self._delete_after_us
 
-        # No backup needs a failed upload, so its object may go before it is due.
+        # An object without a size is a failed upload. No backup needs it, so it is deleted before it is due.
         wanted = [row for row in dead if (is_due(row) or not row.size) and row.number not in arriving]
         if not wanted or (self._twins.may_exist and not at_once):
             return arriving
@@ -161,7 +163,8 @@ class Cleaner:
         """Return the names to delete for a dead object."""
         if row.size or row.name in self.created:
             return [row.name]
-        # Without a salt, a twin may have stored its own object under the name of this failed upload.
+        # Delete a failed upload only if its name has a random salt. Otherwise a twin may have stored its own
+        # object under the same name.
         return [row.name, row.name + ownership.UNFINISHED] if row.salt else []
 
     async def find_unknown(self) -> list[str]:
@@ -203,7 +206,7 @@ class Cleaner:
         self.unknown_objects = max(self.unknown_objects - len(names), 0)
 
     async def _without_row(self, names: Sequence[str]) -> list[str]:
-        # An object is opened before it is written, so its row is visible after the barrier.
+        # A row is committed before its object is written, so after the barrier every object's row is visible.
         await self._bridge.barrier(STEP_TIMEOUT_S)
         return await self._location.scan(lambda r: ownership.unknown(r, names))
 

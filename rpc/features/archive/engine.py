@@ -178,8 +178,8 @@ class Archive(Location):
         """Copy archived chunks of one topic to a new object, and make their rows refer to it."""
         old, size = [each.chunk for each in packed], sum(len(each.data) for each in packed)
         async with self.new_object(old[0].topic_id) as target:
-            # Check again, because an erasure that has finished since the download would never delete the new
-            # object.
+            # Check the chunks again. An erasure may have finished since the download, and would never delete
+            # the erased records from the new object.
             if not self.query(lambda r: all(archive.is_current(r, chunk) for chunk in old)):
                 raise FailedPreconditionError("archived records were trimmed or erased meanwhile; try again")
             new = await self.upload(target, packed)
@@ -206,7 +206,8 @@ class Archive(Location):
 
     async def _create(self, name: str, data: bytes) -> None:
         if not await self.bucket().create(name, data):
-            # The object may be this broker's own: the store's client repeats a request whose answer was lost.
+            # Report a twin only if the bytes differ. The object may be this broker's own, because the store's
+            # client repeats a request whose answer was lost.
             with suppress(MissingObjectError):
                 if await self.bucket().read(name) != data:
                     await self.twins.report(name)

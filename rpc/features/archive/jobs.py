@@ -71,7 +71,7 @@ class ArchiveChecking(Job):
                 if not self._last.problem:
                     logger.warning("this broker cannot read archived records: %s", error.message)
             self._last, self._due = check, node.clock.monotonic() + _CHECK_EVERY_S
-        # A store's messages differ with every request, so only a change between success and failure counts.
+        # Compare only success and failure, because an object store's error text differs with every request.
         stored = [bool(each.problem) for each in location.checks if each.node_id == check.node_id]
         if stored != [bool(check.problem)]:
             await node.steps.commit(encode_op(log_pb2.Op(check_archive=check)))
@@ -126,8 +126,8 @@ class ArchiveTracing(_ArchiveJob):
             own = node.topology.own
             await twins.leave_trace(f"left by broker {own.node_id} at {own.client}")
             self._due = now + twins.interval_s
-        # Set a timer only if the usual interval is too long, because each timer slows down a long ``advance``
-        # of a ``TestBus``.
+        # Set a timer only if the usual maintenance interval is too long for the traces, because each timer
+        # slows down a long ``advance`` of a ``TestBus``.
         is_frequent = 1_000 * twins.interval_s < 2 * node.settings.maintenance.interval_ms
         return twins.interval_s if is_frequent else math.inf
 
@@ -227,7 +227,8 @@ class Archiving(_ArchiveJob):
         draft = await self._search(lambda r: ObjectDraft(r, topic, now_us, self.node[Archive].sizes))
         while rows := await self._read(draft.next_chunk):
             packed.append(await asyncio.to_thread(chunks.pack, rows))
-        # A replay then reads the object's file forwards, which suits the read-ahead of a file system.
+        # Sort the chunks, so that a replay reads the object forwards and gains from a file system's
+        # read-ahead.
         return sorted(packed, key=lambda each: (each.chunk.partition, each.chunk.base_offset))
 
     async def _evict(self, topic: TopicRow, uploaded: Sequence[ChunkRow], size: int) -> None:

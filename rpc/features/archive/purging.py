@@ -74,8 +74,8 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
         await _purge_known(node, topic_ids, clean_from)
         unknown = await _unknown_objects(node, topic_ids)
     else:
-        # Another history may have archived these topics, so try a listing. But an outage of the store must
-        # not stop their erasure.
+        # This history has not archived these topics, but another history may have, so try a listing. If the
+        # store is down, only warn, because that must not stop the erasure.
         try:
             async with asyncio.timeout(_LISTING_S):
                 unknown = [
@@ -147,7 +147,7 @@ def _remaining(names: Sequence[str], reason: str, retry_after_ms: int = _OPERATO
 
 def _objects_with_waste(r: Reader, topic_ids: Collection[int]) -> dict[int, ObjectRow]:
     deleted = {topic_id for topic_id in topic_ids if topics.read(r, topic_id) is None}
-    # An object that is open now was begun after the erasure's last change.
+    # Skip open objects: they were begun after the erasure's last change, so they hold no erased records.
     closed = (each for each in archive.scan_objects(r) if each.topic_id in topic_ids and not each.is_open)
     return {it.number: it for it in closed if it.has_waste or it.is_dead or it.topic_id in deleted}
 
@@ -182,6 +182,6 @@ async def download_together(node: Node, rows: Sequence[ChunkRow]) -> list[Packed
             for each in found:
                 chunks.check(*each)
             return found
-    # Download the chunks one by one, because a single download identifies the damage and reports it in the
-    # status.
+    # The joint download has failed. Download each chunk alone, which finds the damaged chunk and reports it
+    # in the status.
     return [Packed(row, await node[Archive].download(row)) for row in rows]

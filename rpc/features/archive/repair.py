@@ -125,7 +125,8 @@ class ArchiveRepairService(Service):
             return []
         named = store.query(lambda r: list(_named(r, row.topic_id, request)))
         lost = [c for c in named if c.object_number == row.number and chunks.cut(c, data) is None]
-        # The other chunks move, because backups and moves of the archive need whole objects.
+        # Move the intact chunks to a new object, because backups and moves of the archive need undamaged
+        # objects.
         if data and (intact := await store.scan(lambda r: _intact(r, row, data))):
             await store.relocate(intact)
         return lost

@@ -30,7 +30,8 @@ logger = logging.getLogger(__name__)
 _VERIFY_CHUNKS = 8
 #: One call lists or deletes at most this many unknown objects.
 _MAX_LISTED, _MAX_DELETED = 10_000, 100
-#: Other callers see this text instead of a store's error, which may name buckets, accounts and paths.
+#: Callers other than administrators see this text instead of a store's error, which may name buckets,
+#: accounts and paths.
 _HIDDEN = "(shown to administrators)"
 
 
@@ -55,15 +56,15 @@ class ArchiveService(Service):
     ) -> pb.SetArchiveResponse:
         """Set the location. The errors are those of ``Archive.prepare``."""
         node, left = self._node, self._node.countdown(timeout)
-        # A cluster that would refuse the operation must not leave a marker behind.
+        # Check the feature level first, so that a refused operation leaves no marker in the archive.
         await node.level.require(log_pb2.Op(set_archive=log_pb2.SetArchiveOp()))
-        # Two concurrent calls would overwrite each other's marker.
+        # Without this lock, two concurrent calls would overwrite each other's marker.
         async with self._setting:
             op = await node[Archive].prepare(request.location, request.take_over, request.lost)
             old = node[Archive].location()
-            # A moved archive may contain traces that the log has long forgotten, so a move dismisses them.
-            # But it does so only if this cluster is alone, because a twin may have mounted the same files at
-            # another path.
+            # A trace is a file by which a cluster detects a twin. A moved archive may contain this cluster's
+            # own old traces, which the log has forgotten, so a move dismisses them. It does so only if no
+            # twin is known, because a twin may have mounted the same files at another path.
             moves = old is not None and old.url != op.set_archive.url
             dismisses = request.take_over or (moves and await node[Archive].twins.is_alone(left() / 4))
             await node.submit(op, left(), event)

@@ -21,11 +21,11 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: These bound the interval between traces. A twin must see a new trace before it abandons an upload that was
-#: open when the disks were copied.
+#: These bound the interval between traces, the files by which twins detect each other. A twin must see a new
+#: trace before it abandons an upload that was open when the disks were copied.
 _MIN_INTERVAL_S, _MAX_INTERVAL_S = 1.0, 60.0
-#: A stopped parent cluster can show new traces twice: the traces from the lost end of its log, and one late
-#: upload.
+#: Even a stopped parent cluster can show new traces twice: once from the lost end of its log, and once by a
+#: late upload. More new traces than that prove that the parent still runs.
 _MAX_RENEWALS = 2
 
 
@@ -119,8 +119,8 @@ class Twins:
             return
         text = f"{writer}\n".encode()
         if location.traces:
-            # The store must always hold one trace. The log forgets a trace only after the trace has been
-            # deleted.
+            # Make sure that the newest trace exists before deleting the older traces, because the store must
+            # always hold one. Delete them before the commit below, which makes the log forget them.
             *older, last = location.traces
             if last not in map(ownership.salt_of_trace, names):
                 await bucket.write(ownership.trace_name(configuration.history, last), text)

@@ -104,8 +104,8 @@ class BackupService(Service):
                 sent += piece.size
                 await rests.rest(spent)
                 if after >= goal:
-                    # Copy the entries that arrived meanwhile in another round, as long as each round is at
-                    # most half of the previous round.
+                    # Copy the entries that arrived meanwhile in another round, but only if they number at
+                    # most half of this round's entries. That makes the rounds end.
                     if piece.applied - goal > round_entries // 2:
                         break
                     goal, round_entries = piece.applied, piece.applied - goal
@@ -137,7 +137,7 @@ class BackupService(Service):
     ) -> cluster_pb2.BackupBegin:
         for mark in copied:
             found = r.get_slice(Table.JOURNAL, journal.row_key(mark.index), 0, journal.ROW_HEADER)
-            # A vacuum changes the checksum of an entry that it strips.
+            # Do not compare an entry that a vacuum has stripped, because stripping changes the checksum.
             if (
                 found
                 and found[-1] != journal.EntryKind.STRIPPED
@@ -281,8 +281,8 @@ class _State:
                     f"nobody has read from the backup for {_STALLED_S:.0f} s; retry the backup"
                 )
             if self._parts is None:
-                # The snapshot has every entry that is committed by this time, and no entry that is stamped
-                # later.
+                # Read the time before taking the snapshot, so that the snapshot has every entry that was
+                # committed by this time, and no entry that is stamped later.
                 time_us = self._clock.wall_us()
                 self._context = self._store.read()
                 self._parts = self._read(self._context.__enter__(), time_us)

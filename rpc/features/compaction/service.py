@@ -22,8 +22,7 @@ from holdfast.v1 import topics_pb2
 
 logger = logging.getLogger(__name__)
 
-#: At most this many passes may be running or queued. The next constant limits the results that are kept for
-#: callers.
+#: At most this many passes may be running or queued, and ``_MAX_KEPT`` results are kept for callers.
 _MAX_RUNNING = 64
 _MAX_KEPT = 1_024
 _MAX_ID_BYTES = 64

@@ -49,7 +49,7 @@ class _NextStep:
         if not self.search.advance(reader):
             return None
         purges = self.search.finished_topics and archive.read_location(reader) is not None
-        # The end of the search is stored first, so that nobody repeats the search while the purge waits.
+        # Store the end of the search first, so that the search is not repeated while the purge waits.
         if self.search.chunks or (purges and not self.search.stop_before_end()):
             self.done = self.needs_archive = True
             return None
@@ -87,7 +87,8 @@ class Erasing(Job):
                 else:
                     self.node.waiting_erasures.pop(number, None)
         self._objects = {number: each for number, each in self._objects.items() if number in failed}
-        # A step whose outcome was unknown may have finished an erasure.
+        # Keep only this run's failures, because a step of unknown outcome may have finished an earlier
+        # waiting erasure.
         self.node.waiting_erasures = {number: error.message for number, error in failed.items()}
         if failed:
             raise next(iter(failed.values()))

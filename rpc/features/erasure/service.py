@@ -24,7 +24,7 @@ _POLL_S = 0.01
 #: A dry run leaves the event loop to other calls for this long after each slice.
 _SLICE_PAUSE_S = 0.002
 #: A finished erasure waits this long for the other brokers. A broker that hears from no leader for this long
-#: assumes that there is none.
+#: assumes that the cluster has no leader.
 _CONFIRM_S = 2.0
 #: This many hashes fit into one audit record.
 _HASHES_PER_RECORD = 250
@@ -95,7 +95,8 @@ class ErasureService(Service):
         """
         wanted, now = self._check(request), asyncio.get_running_loop().time
         until = now() + min(request.wait_ms / 1000 or math.inf, timeout / 2)
-        await self._bridge.barrier(timeout)  # A new or deposed leader may lack acknowledged records.
+        # Catch up first, as a new or deposed leader may lack acknowledged records.
+        await self._bridge.barrier(timeout)
         with self._store.read() as reader:
             preview = Preview(reader, wanted, request.resume)
 

@@ -34,7 +34,7 @@ logger = logging.getLogger("holdfast.rpc.leader_jobs")
 _MAX_STEPS = 1_024
 #: One scan of all partitions plans at most this many trims.
 _PLANNED = 256
-#: A run takes one step per this many producers. A step checks 1,000 producers, so 30 runs check all of them.
+#: A run takes one step for every this many producers. A step checks 1,000, so 30 runs check them all.
 _PRODUCERS_PER_STEP = 30_000
 #: After a step, the job rests for as long as the step took, so that the engine can serve clients.
 _PACE = Pace(1, maximum_s=0.05)

@@ -68,9 +68,9 @@ class Routing(Job):
             self._watch.close()
         self._watch = bridge.watch(keys)
         self._watch.on_touch = self.wake
-        # The watch reports every append after the index that is visible now. But a topic that was created
-        # meanwhile may be a source with earlier records. In that case the routes leave newer records to the
-        # next load.
+        # The watch reports every append after the index that is visible now, so the router may read up to
+        # that index. But a topic created since the load may be a source that the router does not know. In
+        # that case the router stops at the load's index, and leaves newer records to the next load.
         latest = bridge.progress
         known = latest if latest.topics_index == progress.topics_index else progress
         self._router.touch(keys, known.visible_index)
@@ -126,7 +126,7 @@ class Routing(Job):
         # Dead letters bypass the guards, as a group's dead letters do, because their topic's limits must not
         # stop the route.
         copies = [part for part in step.parts if part[0] != step.cursor.binding.dead]
-        # The router keeps its positions in memory, so its next plan need not wait for the store.
+        # Do not wait until the store shows the step, because the router plans from its positions in memory.
         pause_ms = await node.steps.commit_records(lambda: step.framed, copies, wait=False)
         return node.clock.monotonic() + pause_ms / 1_000 if pause_ms else -math.inf
 

@@ -48,7 +48,8 @@ class Timers(Job):
         self._log_limits = {kind: LogLimit(6) for kind in ("late", "skipped", "dropped")}
 
     def follow(self) -> None:
-        self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
+        # A follower reads the clock too, so that it already knows of a jump when it becomes the leader.
+        self._now_us()
         self._late.clear()
         self._refusals = Refusals()
         self._watch.discard([TIMERS_CHANGED])

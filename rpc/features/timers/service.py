@@ -88,7 +88,8 @@ class TimerService(Service):
         """Create or replace a schedule. Replacing one also takes ``manage`` on its present topic."""
         asked = request.schedule
         needs = [Need("manage", "topic", asked.topic)]
-        # The answer tells whether the record is the same, so the caller must be allowed to read the record.
+        # Even a call that changes nothing needs the consume grant, because its answer reveals whether the
+        # stored record equals the caller's record.
         only_repeats = await self._node.may_only_repeat(needs, Need("consume", "topic", asked.topic))
         refuse_audit_topic(asked.topic)
         name = check_name(asked.name, what="schedule", field="name")
@@ -203,7 +204,7 @@ class TimerService(Service):
         op = log_pb2.TransactOp(transaction_id=request.transaction_id, keep_ms=KEEP_MS)
         name = f"run-{request.transaction_id[:16].hex()}"
         op.delays.add(topic_id=row.topic_id, name=name, due_us=self._clock.wall_us(), length=len(record))
-        # Like a tick, the run does not check the record again.
+        # Mark the record as valid for the current schema, because a tick skips the schema check too.
         op.delays[0].schema_revision = (await self._topics.find(row.schedule.topic, timeout)).schema_revision
         await self._node.submit(log_pb2.Op(transact=op), timeout, event, [record])
         return timers_pb2.RunScheduleResponse()

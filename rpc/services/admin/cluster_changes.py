@@ -120,7 +120,8 @@ class MembershipService(Service):
         if not request.brokers:
             raise invalid("brokers", "name at least one broker")
         if self._status().site:
-            # A new cluster stores its site's name only a moment after its last founder has connected.
+            # Wait for the site's name, which a new cluster stores shortly after its last founder has
+            # connected.
             await self._comes_about(lambda: bool(self._topology.configuration.active_site), _FOUNDING_S)
         present = self._check_level()
         newcomers = []
@@ -139,8 +140,8 @@ class MembershipService(Service):
                 raise self._unknown(broker.replaces, present)
             self._check_addresses(broker, present)
             newcomers.append(await self._greet(broker))
-            # This call only checks the site. The change assigns the site later, because the site may get its
-            # name meanwhile.
+            # Call `placed` only for its checks. The change below assigns the site, because the site may get
+            # its name meanwhile.
             sites.placed(newcomers[-1], self._topology.configuration, self._status().site)
         for member in newcomers:
             await self._change(partial(_with, member, self._status().site), timeout)
@@ -157,8 +158,8 @@ class MembershipService(Service):
         present = self._check_level()
         node_id = request.node_id
         if node_id not in present and not present.is_unfenced(node_id):
-            # A caller that retries treats this error as success, so first wait until any earlier removal is
-            # committed.
+            # A caller that retries takes the "unknown broker" error as proof of the removal. So first wait
+            # until any earlier removal is committed.
             await self._change(lambda old: old, timeout)
             raise self._unknown(node_id, present)
         async with self._node.groups.transferring() if node_id == self._topology.node_id else nullcontext():

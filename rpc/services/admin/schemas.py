@@ -25,7 +25,7 @@ from holdfast.v1 import schemas_pb2 as pb
 def _set_event(request: pb.SetSchemaRequest) -> AuditEvent:
     details = pb.SetSchemaRequest()
     details.CopyFrom(request)
-    # A document can be larger than an audit record.
+    # Audit only the document's hash, because the document can be larger than an audit record.
     details.document = "sha256:" + hashlib.sha256(request.document.encode()).hexdigest()
     return AuditEvent("set schema", f"topic:{request.topic}", details)
 

@@ -17,7 +17,7 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: After this many members have joined, the leader stops remembering them, and admits all that return.
+#: The leader remembers at most this many joined members. Beyond that, it admits every returning member.
 _MAX_MEMBERS = 100_000
 
 
@@ -65,7 +65,7 @@ class ReturningMembers:
         if len(self._joined) >= _MAX_MEMBERS or not is_first_term(self._store, progress):
             return
         member = hash((start.group, start.member_id))
-        # A plain member does not say which records it holds.
+        # A plain member does not say which records it holds, so assume that it holds some.
         if start.welcomed and member not in self._joined and (start.holding or start.plain):
             text = (
                 f"the cluster was restored or recovered since member {start.member_id!r} joined group "

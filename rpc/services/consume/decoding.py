@@ -24,8 +24,8 @@ class BatchDecoder:
         self._last: tuple[IndexRow, DecodedBatch] | None = None
 
     def decode(self, item: Slice) -> DecodedBatch:
-        # Always decode joined batches again, because the first batch's row does not show a rewrite of the
-        # later batches.
+        # Always decode joined batches again. The cache compares only the first batch's row, so it would miss
+        # a rewrite of the later batches.
         if self._last is None or self._last[0] != item.row or item.joined:
             self._last = (item.row, decode_batch(item.data))
         return self._last[1]

@@ -222,7 +222,8 @@ class MergedReading:
             for key, at in self._resume.items()
         )
         check_offsets(reader, request.history, reached, self._checks)
-        # The caller's grants were checked for the request's names and patterns only.
+        # Refuse a resume position in any other topic than the request's names and patterns cover, because the
+        # caller's grants were checked only for those.
         for topic_id, name in sorted({(each.topic_id, each.topic) for each in request.resume}):
             if not self._reads(name):
                 raise invalid("resume", f"resume is not the progress of this replay: it names topic {name!r}")
@@ -264,7 +265,8 @@ class MergedReading:
             raise topic_deleted(ref)
         if (known := self._spans.get(key)) is not None and known.offset == state.next_offset:
             return known
-        # Entries are appended while the partitions are being added, so end every partition at the same entry.
+        # End every partition at the same log index, because appends continue while this replay adds
+        # partitions.
         stop = partitions.offset_after(reader, *key, state, self._end_index)
         if (end := self._window.stop(reader, ref, state)) is not None:
             stop = min(stop, end)

@@ -96,8 +96,7 @@ class ReceiveService(Service):
         access = MemberAccess(self._policy, self._store, request.group, (), wanted)
         await access.demand(self._repaired, timeout)
         check_member_start(self._store, request.group, (), request.definition)
-        # Do not await anything between these lines, because another call would drop the receivers while they
-        # are unused.
+        # Do not await anything between these two lines, or another call could drop the receivers as unused.
         receivers = await self._receivers(request.group)
         return await receivers.receive(request, until, access)
 
@@ -132,7 +131,8 @@ class ReceiveService(Service):
         except HoldfastError as error:
             if error.retriable:
                 raise
-            # For example, the group is gone. The records of other groups are still settled.
+            # Fail only this group's items, for example if the group is gone. Other groups' items are still
+            # settled.
             return {item.text: error for item in items}
 
     async def _store_leases(self) -> None:

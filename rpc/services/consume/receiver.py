@@ -37,8 +37,8 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: One message to the group holds this many items. That is half of the group's limit, because an ack counts
-#: twice.
+#: One message to the group holds at most this many items. That is about half of the group's limit, because an
+#: ack counts both as an item and as an offset run.
 _ITEMS = 8_000
 #: A call waits this many seconds for the repair of a damaged batch.
 _REPAIR_S = 1.0
@@ -63,7 +63,8 @@ class Item(NamedTuple):
     @property
     def handled(self) -> Handled:
         """Return the item in the form that any leader understands."""
-        outcome, handled = self.outcome, decode(self.text).handled  # ``adopt`` may have translated the token.
+        # Decode the caller's original text, because ``adopt`` may have translated ``self.token``.
+        outcome, handled = self.outcome, decode(self.text).handled
         if isinstance(outcome, bus_pb2.Nack):
             delay_ms = outcome.delay_ms if outcome.HasField("delay_ms") else None
             return handled._replace(kind=outcome.kind, delay_ms=delay_ms, error=outcome.error)
@@ -173,7 +174,9 @@ class Receiver:
                 unwrap(await self._propose(self.session.stored))
             except (OutcomeUnknownError, DeadlineExceededError) as error:
                 raise UnavailableError("the lease of the records could not be stored; retry") from error
-            if self.session.ended is not None:  # A rebuilt group may have read the row too early.
+            # If the group was rebuilt meanwhile, it may have read the member's row before this lease was
+            # stored.
+            if self.session.ended is not None:
                 raise self.why_ended()
 
     def _propose(self, lease: log_pb2.StoredLease) -> asyncio.Future[Completed]:
@@ -199,7 +202,8 @@ class Receiver:
         again, settle = bus_pb2.ReceiveResponse(), bus_pb2.Settle()
         self._is_repeated = True
         if self.restored is not None:
-            self._release(self.restored)  # The response was lost with the earlier leader.
+            # Release the restored lease, because its response was lost with the earlier leader.
+            self._release(self.restored)
         if self.answer is not None:
             again.ack_timeout_ms = self.answer.ack_timeout_ms
             for received in self.answer.records:
@@ -262,8 +266,8 @@ class Receiver:
             found += [(item, error) for item in part if (error := _refusal(item.token, refusals)) is not None]
         if not self.session.holder.in_flight:
             self.answer = None
-        # Store the lease again only if it continues or has nacks. A new leader ignores the settled records of
-        # a lease anyway.
+        # Store the lease again only if it still has records, or if some were nacked. Acks alone need no
+        # update, because a new leader ignores the settled records of a lease.
         if held and (nacks or self.session.holder.in_flight) and self.session.stored is lease:
             await self._store()
         return found

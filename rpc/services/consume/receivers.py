@@ -42,8 +42,8 @@ _OTHER_HISTORY = "the token is from before the cluster was restored or recovered
 _NAME = "_receiver-"
 #: Receivers with waiting calls send a heartbeat this often, in seconds. The shortest ack timeout is 5 s.
 _PULSE_S = 1.0
-#: A call may scan for this many seconds even after its wait is over. So a call without a wait still finds a
-#: record that follows many filtered records.
+#: A call may scan for this many seconds even after its wait is over, so that a call without a wait still
+#: finds a record behind many filtered records.
 _MIN_SCAN_S = 1.0
 
 
@@ -245,7 +245,7 @@ class Receivers:
         handled = {
             item.handled: item.text
             for item in items
-            # An extension of a settled record was overtaken by the record's ack, which is no error.
+            # Drop an extension of a settled record without an error: the record's ack has only overtaken it.
             if not (isinstance(item.outcome, bus_pb2.Extension) and self._is_settled(item.token))
         }
         durable: asyncio.Future[Receipt] = self._loop.create_future()
@@ -307,7 +307,8 @@ class Receivers:
             if receiver.session.ended is not None:
                 del self._receivers[member]
                 receiver.leave()
-                # After a change of its filter, a group is rebuilt and its receivers join it again.
+                # Raise nothing if the group was only rebuilt, as after a change of its filter. A new receiver
+                # then joins it.
                 if not (receiver.session.welcomed and type(receiver.session.ended) is UnavailableError):
                     raise receiver.why_ended()
         welcomed = [receiver for receiver in self._receivers.values() if receiver.session.welcomed]

@@ -57,11 +57,12 @@ logger = logging.getLogger("holdfast.rpc.services.replay")
 _T = TypeVar("_T")
 
 _MIN_HEARTBEAT_MS = 1_000
-#: A replay that waits for the archive repeats its progress, because clients leave a silent broker after 5 s.
+#: A replay that waits for the archive resends its progress at this interval, because clients leave a broker
+#: that is silent for 5 s.
 _MAX_SILENCE_S = 2.0
 #: A merged replay looks up the start and the end of this many partitions before it lets other calls run.
 _PARTITIONS_PER_TURN = 64
-#: A following replay repeats those lookups in every round, so it pauses for this long between them.
+#: A replay with ``follow=True`` repeats those lookups in every round, so it pauses this long between turns.
 _FOLLOW_PAUSE_S = 0.002
 
 
@@ -78,7 +79,7 @@ class _Cursor:
     log_end: int
     #: There may be something to read now.
     pending: bool = True
-    #: If true, the replay has reached its end in this partition, and reads no more even if it follows.
+    #: If true, the replay has reached its end in this partition, and reads no more even with ``follow=True``.
     done: bool = False
 
     @property
@@ -221,7 +222,7 @@ class ReplayService(Service):
                 if announcement is None:
                     await watch.wait(self._settings.idle_check)
                 else:
-                    # The next round begins at once, and finds what was appended before the watch began.
+                    # Do not wait, so that the next round finds what was appended before this watch began.
                     watch.add((ref.topic_id, ref.partition) for ref in refs)
 
     @contextmanager
@@ -419,8 +420,8 @@ class _Reading:
             rows -= looked_at
             moved = moved or cursor.offset != before
         else:
-            # Keep the turn if the replay only waits. It then asks for the same chunk again, and learns if the
-            # fetch has failed.
+            # If the replay only waits for the archive, begin with the same partition next time. The replay
+            # then asks for the same chunk again, and learns whether the fetch has failed.
             self._turn += moved or self.cold is None
         caught_up = not self._caught_up and self._is_caught_up()
         if not moved and not caught_up:

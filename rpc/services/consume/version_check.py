@@ -10,7 +10,7 @@ from holdfast.storage import journal, leaderships
 from holdfast.storage.leaderships import Leadership
 from holdfast.storage.port import Reader
 
-#: A version is an applied index, and the leadership that wrote this entry.
+#: A version holds an applied index, and the leadership that wrote the entry at that index.
 _VERSION = struct.Struct(">QQII")
 
 

@@ -143,7 +143,8 @@ class Scan:
 
     async def _select(self, page: Sequence[Found]) -> list[Found]:
         found = [each for each in page if self._access.covers(each.letter) and self._filter.fits_place(each)]
-        # Check the permission before comparing keys and errors, or a refusal would confirm a guessed key.
+        # Check the permission before comparing keys and errors. Otherwise a caller could guess a key, and
+        # learn from a "permission denied" that a letter has that key.
         if self._reveals:
             await self._access.demand_reading(each.letter for each in found)
         return [each for each in found if self._filter.fits_content(each.letter)]

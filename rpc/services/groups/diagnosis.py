@@ -33,7 +33,8 @@ class GroupDiagnosisService(Service):
         with self._store.read() as reader:
             found = diagnose(reader, name, group, live.now, self._bridge.stamp_us())
         if group is not None and (found.HasField("name") or found.error):
-            # The name is a key or a header of a record in one of these topics, and an error may quote one.
+            # Hide the name and the error from a caller that may not read these topics. The name is a record's
+            # key or header, and the error may quote a record.
             topics = {partition.flow.topic for partition in group.state.partitions}
             if not all(self._policy.shows(Need("consume", "topic", topic)) for topic in topics):
                 found.ClearField("name")

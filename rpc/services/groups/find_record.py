@@ -131,14 +131,15 @@ class FindRecordService(Service):
             return read_record(reader, place)
 
     def _fill(self, each: groups_pb2.RecordInGroup, place: RecordLocation, found: Whereabouts) -> None:
-        # A member may still work on a record that retention has removed.
+        # Look for a holder of a missed record too, because a member can still work on it after retention.
         if not found.settled or groups_pb2.RECORD_CAVEAT_MISSED in found.caveats:
             each.member = holding_member(
                 self._node, each.group, (place.topic.id, place.partition), place.offset
             )
         if found.settled and not each.member:
             each.stage = groups_pb2.RECORD_STAGE_DONE
-            # Clients of release 0.4 treat an unknown caveat as no caveat.
+            # Clients of release 0.4 treat an unknown caveat as no caveat. So `caveat` gets only the values
+            # that they know, and newer values go into `newer_caveat`.
             known = (caveat for caveat in found.caveats if caveat <= groups_pb2.RECORD_CAVEAT_FILTERED)
             each.caveat = next(known, groups_pb2.RECORD_CAVEAT_UNSPECIFIED)
             if found.caveats and found.caveats[0] != each.caveat:

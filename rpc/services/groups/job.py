@@ -15,7 +15,7 @@ class StartingGroups(Job):
     async def run_once(self) -> float:
         node = self.node
         if node.groups.current is None:
-            # The groups look for the members of earlier leaders, so all their entries must be visible.
+            # Catch up first, because the groups must see the member rows that earlier leaders have written.
             await node.bridge.barrier(node.delivery.call_timeout)
             node.groups.host()
         return math.inf

@@ -14,8 +14,8 @@ from holdfast.rpc.services.groups.service import page_limit, page_of_groups
 from holdfast.storage import groups, journal
 from holdfast.v1 import groups_pb2
 
-#: One answer reads at most this many partitions (21 us each) and rows, because it reads one snapshot without
-#: a pause (10 ms).
+#: One answer reads at most this many partitions (21 us each) and ``MAX_ROWS`` rows. It reads them from one
+#: snapshot without yielding, which blocks the event loop for about 10 ms.
 MAX_PARTITIONS = 500
 MAX_ROWS = 5_000
 
@@ -103,7 +103,7 @@ class _Cursor:
         return cls(group, (int(numbers[0]), int(numbers[1])))
 
     def __str__(self) -> str:
-        # No user's group has a slash in its name.
+        # A slash is a safe separator, because users cannot put one in a group's name.
         return self.group if self.key is None else f"{self.group}/{self.key[0]}/{self.key[1]}"
 
 

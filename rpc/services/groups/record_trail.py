@@ -59,7 +59,8 @@ class RecordTrail:
             await self._run(search, find_all=True)
             for hit in search.hits:
                 letter = record_format.read(hit.record)
-                if not letter.death.replay:  # The letter of a named replay says nothing of the live group.
+                # Skip a named replay's letter, because the record did not fail in the live group.
+                if not letter.death.replay:
                     latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
         is_complete = all(search.done for search in searches)
         for each, created_us in groups:
@@ -68,8 +69,9 @@ class RecordTrail:
             elif not is_complete:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
             elif not each.caveat and self._record is not None:
-                # ``whereabouts.find`` has checked this too, to rank the caveat among the others, and for a
-                # deleted topic, which is not searched. Retention may have removed the letter since then.
+                # Check again, because retention may have removed the letter since ``whereabouts.find``
+                # checked. That earlier check is needed too: it ranks this caveat, and covers a deleted
+                # dead-letter topic.
                 with self._store.read() as reader:
                     if lacks_letters(reader, topics.find(reader, dead.name), self._record, created_us):
                         each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED

@@ -38,8 +38,8 @@ class RedriveSteps:
         self._access = access
         self._redrive = self._new_redrive()
         self._planned: dict[Found, Planned] = {}
-        #: Once a target is full, this call sends it no more dead letters, so that no later letter overtakes a
-        #: refused letter.
+        #: These are the targets that were full. This call sends them no more dead letters, so that no later
+        #: letter overtakes a refused letter.
         self._full: dict[int, OverloadedError] = {}
 
     async def choose(self, letters: Sequence[Found], most: int) -> list[Found]:

@@ -109,7 +109,7 @@ class ResolveRecordService(Service):
             try:
                 other = self._plan(request, offset, plan.cache)
             except HoldfastError:
-                break  # The caller gets this error from a later call that names this record first.
+                break  # Stop here. The caller gets this error once a later call begins with this record.
             batches = plan.batches + other.batches
             if sum(map(len, batches)) > _MAX_BYTES or self._clock.monotonic() > end:
                 break
@@ -164,7 +164,8 @@ class ResolveRecordService(Service):
             )
         failed = None if live is None else live.flow.retrying.get(offset)
         is_pending = failed is not None and (failed.charged or row is None)
-        # A discard does not need the stored failure, and must work while a dead letter waits for disk space.
+        # Only a discard may go ahead: it does not need the stored failure, and must work while the disks have
+        # no room for a dead letter.
         if is_pending and request.resolution != groups_pb2.RESOLUTION_DISCARD:
             raise UnavailableError(f"the last failure of {named} is not stored yet; retry")
 
@@ -185,7 +186,7 @@ class ResolveRecordService(Service):
         if partitions.has_record(reader, *charge.key, place.offset):
             columns = plan.cache.at(reader, *charge.key, place.offset)
             record = column(columns.batch, place.offset - columns.base)
-        # The tombstone of an erase holds the erased key, which must not be copied.
+        # Make no dead letter of an erase's tombstone, because the letter would copy the erased key.
         if record is not None and not is_from_erase(record.value, record.headers):
             letter = DeadLetterMaker(plan.cache).make(
                 reader, op.group, definition, place.topic.name, charge, attempts, self._bridge.stamp_us()

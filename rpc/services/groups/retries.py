@@ -127,7 +127,7 @@ class GroupRetriesService(Service):
                 await pacer.wait()
             if Verdict.FILTERED in verdicts:
                 found.add(place)
-            await asyncio.sleep(0)  # Each record may need another batch to be decoded.
+            await asyncio.sleep(0)  # Let other tasks run, because each record may need a batch to be decoded.
         return found
 
     async def _restore(

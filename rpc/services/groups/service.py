@@ -94,7 +94,8 @@ class GroupsService(Service):
         op = log_pb2.Op()
         op.put_group.group = request.name
         op.put_group.definition.CopyFrom(group_definition.to_message(definition))
-        # The state machine keeps the filter that the group has by then, unless the caller has named one.
+        # Leave these fields unset unless the caller has set them, so that the state machine keeps the values
+        # that the group has when the operation is applied.
         for field in ("where", "dead_letter_filter_errors"):
             op.put_group.definition.ClearField(field)
             if request.definition.HasField(field):

@@ -119,7 +119,7 @@ class ActivityService(Service):
     async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
         """Note how many rows of a topic a relay has set aside, and the age of its oldest row."""
         if not _to_report(request) and not self._policy.knows_caller:
-            # These reports need no grant, so ignore those of unknown callers.
+            # This kind of report needs no grant, so ignore it unless the caller is known.
             return pb.ReportOutboxResponse()
         if request.topic:
             self.outboxes.add(request.table, request.topic, request.rows, request.age_seconds)

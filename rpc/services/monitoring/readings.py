@@ -44,7 +44,7 @@ class Readings:
         if isinstance(event, RecordsDelivered) and event.group:
             self.count("delivered", event.group, event.records)
         elif isinstance(event, RecordsCharged) and event.cause in ("nack", "postponed"):
-            # A planned retry is a nack, but no failure.
+            # A planned retry is reported both as a nack and as postponed. Subtract it, as it is no failure.
             self.count("failed", event.group, event.records if event.cause == "nack" else -event.records)
 
     def count(self, name: str, subject: str, amount: int = 1) -> None:
@@ -109,7 +109,7 @@ class Readings:
 
     def _of_notes(self) -> Iterator[Reading]:
         yield from (("clock_jump", subject, jump) for subject, jump, _ in self.noted("clock_jump"))
-        # These subjects belong to no single topic or group.
+        # These readings belong to no single topic or group, so they need a grant for all topics.
         if self._node.policy.may(Need("consume", "topic", "*")):
             for name in ("relay_missing", "backup_stopped"):
                 yield from ((name, subject, age) for subject, _, age in self.noted(name))

@@ -24,8 +24,8 @@ _T = TypeVar("_T")
 
 #: A scan of at most this many rows is repeated for every caller.
 FREE_ROWS = 200
-#: A larger scan is reused for this long per row. Reading a row takes about 30 us, so scans take 0.6 % of a
-#: core.
+#: A scan of more rows is reused for this long per row. Reading a row takes about 30 us, so scans take 0.6 %
+#: of a core.
 SECONDS_PER_ROW = 0.005
 #: Rates are measured over at least this many seconds, unless the broker has only just started.
 _RATE_SECONDS = 10.0
@@ -91,8 +91,8 @@ class Scanner(Generic[_T]):
         self.as_of_us = 0
         self._index = -1
         self._at = self._scanned_at = 0.0
-        #: These are earlier totals with their times. Rates are measured from the first item until the second
-        #: is old enough.
+        #: These are earlier totals with their times. Rates are measured since the first item, which is
+        #: dropped once the second item is old enough to replace it.
         self._earlier: list[tuple[float, Mapping[str, int]]] = []
         self._scanning = asyncio.Lock()
 
@@ -122,7 +122,7 @@ class Scanner(Generic[_T]):
         """Return by how much a name's counter grows in a second; 0 for a name that is new."""
         then, totals = self._earlier[0]
         total = self.scan.totals[name]
-        # A counter falls when a group is moved back, or a topic is created again.
+        # Report no negative rate: a counter falls when a group is moved back, or a topic is created again.
         return max(0, total - totals.get(name, total)) / max(self._at - then, 1.0)
 
     def total_rate(self) -> float:
@@ -141,7 +141,7 @@ def scan_topics(store: Store, scan: Scan[TopicCount]) -> Iterator[None]:
                 scan.totals[row.name] = end = sum(state.next_offset for state in states)
                 kept = end - sum(state.start_offset + state.rewrites.removed for state in states)
                 scan.found[row.name] = TopicCount(row.partitions, kept, sum(state.bytes for state in states))
-                # Partitions are read in one pass, which is several times cheaper than single rows.
+                # Four partitions count as one row, as one pass is much cheaper than single reads.
                 scan.rows += 1 + len(states) // 4
         yield
 

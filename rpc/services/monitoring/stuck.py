@@ -67,7 +67,7 @@ class StuckRecordService(Service):
             hide_errors(message.retry)
             return message
         topic = topics.read(reader, topic_id)
-        # Monitoring downloads nothing, so an archived record has its key only while it is cached.
+        # Monitoring downloads nothing, so an archived record's key is shown only while its chunk is cached.
         cached = archive.with_chunks(reader, self._node.chunks.peek)
         with suppress(NotLoadedError):
             stored = None if topic is None else read_record(cached, RecordLocation(topic, partition, offset))

@@ -302,7 +302,7 @@ class PublishService(Service):
         except OverloadedError as error:
             incoming.urgent = self._is_critical(message)
             if message.takes_refusals:
-                # To accept a later request would leave a gap in the producer's sequence.
+                # Refuse the later requests too, or the producer's sequence would have a gap.
                 stream.refusal = error.copy()
                 stream.reservation.wanted = entry.may_resume = True
             raise
@@ -372,7 +372,7 @@ class _Observed:
             traces = traced_by_call(context, self.response)
         seconds = time.perf_counter() - self.started
         handled = _handled(self.topic, self.size, seconds, self.reason, self.done, traces)
-        # Duplicates prove that the topic exists, so it is safe as a label even if nothing was stored.
+        # Duplicates prove that the topic exists, so it is a safe metric label even if nothing was stored.
         return replace(handled, topic=self.topic, repeats=self.repeats) if self.repeats else handled
 
 

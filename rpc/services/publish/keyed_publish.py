@@ -125,8 +125,9 @@ class KeyedPublish:
     def append(self) -> tuple[log_pb2.AppendOp, list[bytes]]:
         """Return the append that stores the remaining records, and its batches."""
         append = log_pb2.AppendOp(topic_id=self._topic_id, batches=[part.facts for part in self._parts])
-        # If a remaining record is in ``invalid_repeats``, omit the schema's revision. The log then refuses
-        # that record if its key has expired since the check.
+        # An invalid record passes the schema check if it is a duplicate, but its key may have expired since.
+        # If such a record remains, omit the schema's revision, so that the log refuses the record instead of
+        # storing it.
         digests = (each for part in self._parts for each in part.digests)
         if not self.invalid_repeats or not any(each in self.invalid_repeats for each in digests):
             append.schema_revision = self._schema_revision

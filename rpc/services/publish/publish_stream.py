@@ -74,8 +74,8 @@ class Incoming:
         """Read a request, or return None at the end of the stream. The caller then calls ``admit``."""
         # Reserve no room after a refusal, because the next request may come much later.
         if self._admission.crowded and flow.refusal is None:
-            # Wait for the stream's share before reserving room, because a client that waits for answers sends
-            # nothing.
+            # First wait until the stream is below its share, and only then reserve room. A client that waits
+            # for answers sends nothing, so room reserved earlier would be unused.
             await flow.room_for(self._expected, self._admission.share)
             if self._expected:
                 await self._keep_room()

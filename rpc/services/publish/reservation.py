@@ -19,7 +19,7 @@ from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.runtime.intake import Ticket
 from holdfast.v1 import bus_pb2
 
-#: How long capacity stays reserved, in seconds. A client that has stopped must not keep others out for long.
+#: Capacity stays reserved for only this many seconds, so that a stopped client cannot block others for long.
 #: A request that arrives later passes the guards like any other request.
 HELD_S = 0.1
 #: A stream is no longer expected to send large requests after this many small ones in a row.
@@ -70,7 +70,7 @@ class Reservation:
                 self._emit(ReservationEnded("used"))
             return ticket
         if same_kind and size == reserved.reserve_bytes:
-            ticket.refund()  # The late request passes the guards again, and must not pay twice.
+            ticket.refund()  # Refund the quota, because the late request is charged again by the guards.
         self._free(ticket, "cancelled")
         return None
 

@@ -53,8 +53,8 @@ PATH = f"/{bus_pb2.DESCRIPTOR.services_by_name['EventBus'].full_name}/Transact"
 #: One request of ``TransactMany`` holds at most this many transactions.
 MAX_SHARED = 256
 
-#: These errors mean that the caller may not consume the records, possibly because its earlier call has
-#: already done so.
+#: These errors mean that the records cannot be consumed now, possibly because an earlier call of the same
+#: transaction has consumed them.
 _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError)
 
 
@@ -107,8 +107,8 @@ class TransactService(Service):
         results = asyncio.Queue[bus_pb2.TransactOutcome](left)
 
         async def serve(index: int, shared: bus_pb2.SharedTransaction) -> None:
-            # Detach this transaction from the call's permissions, or a grant that it loses would end the call
-            # for all transactions.
+            # Detach this transaction from the call's permissions. Otherwise the revocation of a grant that
+            # only this transaction needs would end the call for all transactions.
             HELD.set(None)
             result = bus_pb2.TransactOutcome(index=index)
             timeout = shared.timeout_ms / 1000 or self._default_timeout
@@ -144,7 +144,8 @@ class TransactService(Service):
             priority = _priority([self._topics.cached(item.topic) for item in request.appends])
             self._admission.enter(size, urgent=priority is Priority.CRITICAL)
         try:
-            # A delay begins on the leader's clock, because that clock decides when it ends.
+            # Forward delays to the leader, whose clock decides when they end. Forward consumed records of a
+            # session too, because only the leader knows their leases.
             if not self._leader.leads and (request.delays or any(item.session for item in request.consume)):
                 await self._check(request)
                 return await self._leader.unary(PATH, raw, context, timeout)
@@ -218,8 +219,8 @@ class TransactService(Service):
             if response.repeated_call:
                 if ticket is not None:
                     ticket.refund()
-                # An earlier call of this transaction has settled the records. If they could still be claimed,
-                # a seek has reopened them since.
+                # An earlier call of this transaction has settled the records. Give up any claims: they exist
+                # only if a seek has reopened the records since.
                 outcome = AlreadySettledError("an earlier call of this transaction has settled them")
                 for claim in claims:
                     claim.renounce()
@@ -328,7 +329,7 @@ class TransactService(Service):
             if all(name in rows for name in written_topics(request)):
                 with suppress(HoldfastError):
                     return _recall(reader, Transaction(request, rows, (), self._encoder, self._state), result)
-        # The positions of the single records can no longer be determined.
+        # Answer without each record's position, which can no longer be determined.
         response = bus_pb2.TransactResponse(appends=result.appends, repeated_call=True, delays=result.delays)
         name_outcomes(response, request)
         return response
@@ -389,8 +390,8 @@ def _settle_places(
         settle.flows.add(
             topic_id=topic_id,
             partition=place.partition,
-            # Use the present fence if the caller names none, so that a seek in the meantime gets this
-            # transaction refused.
+            # Use the present fence if the caller names none, so that the log refuses this transaction if a
+            # seek comes first.
             fence=place.fence or flow.fence,
             base=place.base,
             runs=place.runs,

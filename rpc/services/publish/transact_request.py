@@ -16,8 +16,7 @@ from holdfast.rpc.services.publish.publish_request import PublishEncoder, TopicF
 from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: A repeated call gets the first call's answer for this many milliseconds, which is longer than the client
-#: retries.
+#: A repeated call gets the first call's answer for this many milliseconds, which outlasts a client's retries.
 KEEP_MS = 60_000
 
 #: This function finds the stored record of an idempotency key, by topic id and digest.
@@ -89,8 +88,8 @@ class Transaction:
         self._consume = consume
         self._unleased = any(item.places for item in request.consume)
         self._topics = [topics[item.topic] for item in request.appends]
-        # Derive the partition from the transaction's id, because a repeated call must put records without a
-        # key where the first call did.
+        # Derive the partition for keyless records from the transaction's id, so that a repeated call chooses
+        # the same partition as the first call.
         keyless = xxhash.xxh3_64_intdigest(self._id)
         self.keyed: list[KeyedPublish] = []
         #: This says for each topic whether the response lists the place of each record.
