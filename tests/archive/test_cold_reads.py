@@ -20,6 +20,7 @@ from holdfast.rpc.features.erasure.job import Erasing
 from holdfast.rpc.features.routes.job import Routing
 from holdfast.rpc.runtime.chunk_cache import MIN_CHUNKS, SWEEP_S, ChunkCache
 from holdfast.storage import archive, partitions
+from holdfast.v1 import log_pb2
 from tests.model.readers import event_time
 from tests.model.system import System, logged
 
@@ -387,6 +388,28 @@ async def test_a_dead_letter_waits_for_its_record_while_acks_go_on(system):
         system.bucket.down = False
         assert not await take(member)
     assert [each.key async for each in system.bus.dead_letters("dead")] == [b"k0"]
+
+
+@pytest.mark.slow
+@virtual
+async def test_finding_a_record_waits_for_a_chunk_of_a_trimmed_dead_letter_topic(system, monkeypatch):
+    bus = system.bus
+    await bus.create_topic("dead", partitions=1)
+    await bus.publish("dead", b"expired")
+    await bus.publish("dead", b"older than the record")
+    await system.node.submit(log_pb2.Op(trim={"topic_id": 1, "before_offset": 1}), 5, None)
+    await asyncio.sleep(1)
+    await publish(system, "warm", 1, 1)
+    await define(system, topics=["warm"], dead_letter="dead")
+    async with bus.join("g") as member:
+        assert await take(member)
+    await bus.publish("dead", b"newer than the record")
+    await system.archive("dead")
+    system.bucket.latency = 1.0
+    retried = []
+    monkeypatch.setattr(Connection, "failed", lambda _self, _endpoint, error: retried.append(error))
+    (found,) = (await bus.find_record("warm", 0, 0)).groups
+    assert (found.stage, found.caveat, retried) == ("done", None, [])
 
 
 @virtual

@@ -133,9 +133,8 @@ def find(
         caveats.append(groups_pb2.RECORD_CAVEAT_DELETION)
     if flow_row.discarded_first <= place.offset < flow_row.discarded_end:
         caveats.append(groups_pb2.RECORD_CAVEAT_DISCARDED)
-    if _may_predate(about.dead_letter_changed_at, flow_row, record) or (
-        definition.dead_letter_topic and lacks_letters(reader, dead, record, about.created_at_us)
-    ):
+    is_deleted = definition.dead_letter_topic and dead is None
+    if is_deleted or _may_predate(about.dead_letter_changed_at, flow_row, record):
         caveats.append(groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED)
     if definition.semantics == Semantics.AT_MOST_ONCE:
         caveats.append(groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE)
@@ -231,7 +230,10 @@ def _is_before_start(definition: Definition, created_us: int, record: StoredReco
 
 
 def lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int) -> bool:
-    """Tell whether a group's dead letter of this record, if it wrote one, may have been removed."""
+    """Tell whether a group's dead letter of this record, if it wrote one, may have been removed.
+
+    This may need an archived chunk, so call it within ``read_repaired``.
+    """
     since_us = max(record.append_time_us, created_us)
     if dead is None or dead.created_at_us > since_us:
         return True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.redrive import Found, still_listed
@@ -69,12 +70,14 @@ class RecordTrail:
             elif not is_complete:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
             elif not each.caveat and self._record is not None:
-                # Check again, because retention may have removed the letter since ``whereabouts.find``
-                # checked. That earlier check is needed too: it ranks this caveat, and covers a deleted
-                # dead-letter topic.
-                with self._store.read() as reader:
-                    if lacks_letters(reader, topics.find(reader, dead.name), self._record, created_us):
-                        each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
+                # Check after the search, because retention may have removed the letter meanwhile.
+                check = partial(self._lacks_letters, dead, self._record, created_us)
+                if await self._bridge.read_repaired(check, self._until - self._clock.monotonic()):
+                    each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
+
+    def _lacks_letters(self, dead: TopicRow, record: StoredRecord, created_us: int) -> bool:
+        with self._store.read() as reader:
+            return lacks_letters(reader, topics.find(reader, dead.name), record, created_us)
 
     async def follow_route(self, route: RouteTrail) -> groups_pb2.RecordInRoute:
         """Search for the copy or the dead letter that a route made of the record."""
