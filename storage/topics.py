@@ -50,11 +50,8 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     created_at_us: int
     idempotency_ttl_ms: int = 0  # With 0, the topic accepts no idempotency keys.
     priority: int = 0  # The priority's number in records.proto, where 0 is normal.
-    backlog: bytes = (
-        # These limits say how far groups may fall behind; see cluster/state/backlog_limits.py. Empty means no
-        # limits.
-        b""
-    )
+    # These limits, if any, say how far groups may fall behind; see cluster/state/backlog_limits.py.
+    backlog: bytes = b""
     compact_after_ms: int = 0  # With 0, the topic is not compacted.
     tombstone_ttl_ms: int = 0
     schema_revision: int = 0  # The log index of the schema's last change, or 0 without a schema.

@@ -143,8 +143,8 @@ class Follower:
         #: The index of the newest entry that the peer confirmed before that entry was committed. The fastest
         #: voters have the highest values.
         self.decisive_index = 0
-        #: The time, the log's last index and its appended bytes at the last moment when the peer had been
-        #: sent every entry.
+        #: These fields record the time, the last index and the appended bytes when the pacer last held
+        #: nothing back from the peer.
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0

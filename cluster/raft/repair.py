@@ -82,7 +82,8 @@ class _Wanted:
     next_at: float
     #: This node's applied index when it found the damage.
     found_at: int
-    #: The applied index of a peer that had no index row with this key, or 0 if no peer has reported that.
+    #: This is the applied index at which a peer had no index row with this key, or 0. An index below
+    #: ``found_at`` does not count, because the row may be newer.
     absent_at: int = 0
     #: This node cannot apply or ship the log without the row.
     needed: bool = False

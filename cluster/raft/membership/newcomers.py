@@ -66,7 +66,10 @@ class Newcomers:
         )
 
     def _answers(self, holder: Follower, hello: peer_pb2.Hello, now: float) -> bool:
-        """Tell whether a connected peer is still alive. A frozen process, or a proxy, keeps links open."""
+        """Tell whether a connected peer keeps its link, and disconnect it if its answer is overdue.
+
+        An open link proves nothing, because a frozen process or a proxy keeps it open.
+        """
         core = self._core
         if not holder.owes_answer:
             # Report a copy only if the peer has answered a query since the newcomer's earlier handshake. That
