@@ -192,7 +192,9 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
     wait = "waits" if found.waiting == 1 else "wait"
     match found.bottleneck:
         case "none":
-            return "no record waits for a worker"
+            verb = "is" if found.stuck == 1 else "are"
+            stuck = f", but {counted(found.stuck, 'record')} {verb} stuck" if found.stuck else ""
+            return f"no record waits for a worker{stuck}"
         case "no members" if topic:
             return f"no worker reads topic {topic}, which has {held_up} for the group: start one that does"
         case "no members":
