@@ -59,10 +59,10 @@ def test_the_checker_finds_a_node_that_reports_a_wrong_lag(monkeypatch: pytest.M
     stock = LagReader._flow
     calls = 0
 
-    def flow(self: LagReader, *arguments: object) -> object:
+    def flow(self: LagReader, *arguments: object, **named: object) -> object:
         nonlocal calls
         calls += 1
-        lag = stock(self, *arguments)  # type: ignore[arg-type]
+        lag = stock(self, *arguments, **named)  # type: ignore[arg-type]
         return lag._replace(records=lag.records + 1, oldest_append_us=1) if calls % 7 == 0 else lag
 
     monkeypatch.setattr(LagReader, "_flow", flow)

@@ -96,6 +96,8 @@ class GroupModel(RuleBasedStateMachine):
         #: What each member works on. Of what was settled under it, or sought away from: ghosts.
         self.hand: dict[Place, Holder] = {}
         self.ghosts: dict[Place, Holder] = {}
+        #: The ghosts that were leased before a seek.
+        self.sought: set[Place] = set()
         #: Lent to a transaction, and their members have said something of them since.
         self.renounced: set[Place] = set()
         self.extended: dict[Place, float] = {}
@@ -135,6 +137,7 @@ class GroupModel(RuleBasedStateMachine):
 
     def _tend(self) -> None:
         """What a coordinator does whenever something happened: dead letters, and parks that are over."""
+        self.sought &= self.ghosts.keys()
         for number, flow in self.group.flows.items():
             self._charge(number, flow.take_dying(), log_pb2.RETRY_CAUSE_LET_GO)
             self._charge(number, flow.let_go(self.stamp_us), log_pb2.RETRY_CAUSE_LET_GO)
@@ -489,8 +492,8 @@ class GroupModel(RuleBasedStateMachine):
             self.hand.update(dict.fromkeys(wanted, to))
 
     @precondition(lambda self: self.lent)
-    @step(data=st.data(), applied=st.booleans())
-    def decide(self, data: st.DataObject, applied: bool) -> None:
+    @step(data=st.data(), applied=st.booleans(), refused=st.booleans())
+    def decide(self, data: st.DataObject, applied: bool, refused: bool) -> None:
         to = data.draw(st.sampled_from(list(self.lent)))
         holder, _ = self.lent.pop(to)
         places = set(self._of(to))
@@ -504,7 +507,7 @@ class GroupModel(RuleBasedStateMachine):
                 self._settled(number, ranges)
                 self.durable[number] |= here
             else:
-                flow.take_back(to, None if holder.gone else holder)
+                flow.take_back(to, None if holder.gone else holder, refused=refused)
         for place in places:
             self._end(place)
             if not applied and not holder.gone and place not in self.renounced and self._resumes(place):
@@ -515,7 +518,9 @@ class GroupModel(RuleBasedStateMachine):
             self._void_behind(min(not_resumed))
         for place in [place for place, who in self.ghosts.items() if who is to]:
             self._end_ghost(place)
-            if not applied and not holder.gone and place not in self.renounced:
+            # A member gets a ghost back only if a seek made it, and the transaction certainly failed.
+            returns = not applied and refused and place in self.sought
+            if returns and not holder.gone and place not in self.renounced:
                 self.ghosts[place] = holder
                 if place in extended:
                     self.extended[place] = extended[place]
@@ -627,6 +632,7 @@ class GroupModel(RuleBasedStateMachine):
         self.extended = {place: until for place, until in self.extended.items() if place[0] != number}
         for place in [place for place in self.ghosts if place[0] == number and not self._key(place)]:
             self._end_ghost(place)
+        self.sought |= {place for place in self.ghosts if place[0] == number}
         self.renounced &= self.hand.keys() | self.ghosts.keys()
 
     @step(milliseconds=st.sampled_from([1, 30, 200, 5_000]))
@@ -914,3 +920,25 @@ TestByPartition = pytest.mark.slow(ByPartition.TestCase)
 TestInNoOrder = pytest.mark.slow(InNoOrder.TestCase)
 TestFairByKey.settings = TestFairInNoOrder.settings = _SETTINGS
 TestByKey.settings = TestByPartition.settings = TestInNoOrder.settings = _SETTINGS
+
+
+@pytest.mark.parametrize("refused", [False, True])
+@pytest.mark.parametrize("voided_by", ["seek", "trim"])
+def test_a_failed_transaction_of_a_voided_record_agrees_with_the_model(voided_by, refused):
+    class First:
+        """Stands in for Hypothesis, and always draws the first choice."""
+
+        def draw(self, choices):
+            return choices.elements[0]
+
+    model = ByKey()
+    model.begin(logs=[[b"a"] * 4] * PARTITIONS)
+    model.deliver(credits=0, data=First(), room=1 << 20)
+    model.consume(data=First(), length=1)
+    if voided_by == "seek":
+        model.seek(number=0, back=0, happens=True)
+    else:
+        model.trim(number=0, ahead=8, happens=True)
+    assert model.ghosts
+    model.decide(data=First(), applied=False, refused=refused)
+    model.every_offset_is_in_one_place()
