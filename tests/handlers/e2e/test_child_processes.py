@@ -95,7 +95,8 @@ def work(job):
             child.join()
             assert child.exitcode == -signal.SIGTERM
         for before_exec in (None, os.getpid):  # With a function, `subprocess` runs the hooks of a fork.
-            child = subprocess.Popen(["sleep", "30"], preexec_fn=before_exec)
+            # Beside an asynchronous client, gRPC's threads run in the child, and abort if their files close.
+            child = subprocess.Popen(["sleep", "30"], preexec_fn=before_exec, close_fds=client == "sync")
             child.terminate()
             assert child.wait() == -signal.SIGTERM
 """
