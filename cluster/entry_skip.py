@@ -70,8 +70,8 @@ def plan(store: Store, index: int) -> Skip:
 
 
 def _addresses(r: Reader) -> dict[str, str]:
-    # Read the older configurations too. If an earlier recovery has stopped at the same entry, only they still
-    # name all members.
+    # Read the older configurations too. If an earlier recovery has stopped at the same entry, the newest
+    # configuration no longer names all members.
     known = [Configuration.decode(each.content) for each in configuration.read_notes(r)]
     addresses = {member.node_id: member.client for each in known for member in each.members}
     return addresses or dict.fromkeys(configuration.read_founders(r) or (), "")

@@ -105,8 +105,8 @@ def shared_index(r: Reader, parent: Parent) -> int:
     # this log has seen no later term, its committed entries match up to the promoted log's end.
     certain = parent.last_index if meta.term <= parent.last_term else parent.commit_index
     committed = min(certain, max(meta.commit_index, meta.applied_index))
-    # Two logs that have an entry of the promoted log's last term both copied that term's leader. So they
-    # match up to that entry, even if it is not committed.
+    # If this log also has an entry from the promoted log's last term, both logs got it from that term's
+    # leader. So the logs match up to that entry, even if it is not committed.
     for index in range(min(parent.last_index, meta.last_index), committed, -1):
         term = journal.verified_term(r, index)
         if term == parent.last_term or (index <= meta.base_index and meta.base_term == parent.last_term):

@@ -15,8 +15,8 @@ from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
-#: A batch that is due for the archive waits at most this long for more batches to fill an object. This also
-#: limits the span of append times in a chunk, because retention keeps a chunk until its last batch expires.
+#: A batch that is due for the archive waits at most this long for more batches to fill an object. A chunk's
+#: append times span at most this long too, because retention keeps a chunk until its last batch expires.
 _GATHER_US = 3_600_000_000
 #: Topics with more partitions than this get smaller chunks, because a merged replay holds one chunk of every
 #: partition in memory.

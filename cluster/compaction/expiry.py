@@ -24,8 +24,8 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
     life_us = 1_000 * topic.retention_ms
     if life_us and appended_us + life_us - now_us <= min(within_us, life_us // _LAST_PART):
         return True
-    # A batch that is long overdue for the archive does not count as expiring, because the archive is failing
-    # or is waiting for more records.
+    # `abs` excludes a batch that is long overdue for the archive. Such a batch may not leave soon, because
+    # the archive is failing or is waiting for more records.
     if topic.archive_after_ms and abs(appended_us + 1_000 * topic.archive_after_ms - now_us) < within_us:
         return True
     if not topic.retention_bytes or not state.bytes:
@@ -36,6 +36,6 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
     life_us = span_us * topic.retention_bytes // state.bytes
     if state.bytes > topic.retention_bytes and appended_us + life_us <= state.last_append_us:
         return True
-    # A batch whose estimated expiry is long past does not count as expiring. It shows that publishing has
-    # slowed down, so the batch may stay forever.
+    # `abs` excludes a batch whose estimated expiry is long past. Publishing must have slowed down in that
+    # case, so the batch may stay forever.
     return abs(appended_us + life_us - now_us) < min(within_us, life_us // _LAST_PART)

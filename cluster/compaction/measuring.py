@@ -19,15 +19,15 @@ from holdfast.v1 import log_pb2
 #: freed.
 _MAX_STEPS = 1_000
 _MAX_ENTRIES = StateLimits().step_rows
-#: Moving the batches out of an entry of at most this size never frees enough space.
+#: An entry of at most this many bytes is not measured, because moving its batches would free too little.
 _SMALL = BATCH_OVERHEAD + MIN_UNUSED
 
 
 def next_unmeasured(reader: Reader, from_index: int = 0) -> int | None:
     """Return the log index of the next entry to measure; None if none is left, or the level is too low."""
     found = next(references.scan(reader, max(from_index, cursors.measured_below(reader))), None)
-    # An entry beyond the cursor that already has a size was applied at level 5. So were all later entries,
-    # and nothing is left to measure.
+    # Entries get a stored size when they are applied at feature level 5. So if this entry has a size, all
+    # later entries were applied at that level too, and nothing is left to measure.
     if found is None or found[1].size or applied_level(reader) < MEASURING.level:
         return None
     return found[0]
@@ -98,8 +98,8 @@ class Measuring:
         if references.read(reader, search.index).batches != search.expected:
             return  # A batch was dropped during the search, so the entry is searched again.
         found = References(search.expected, sum(row.weight for row in search.rows), search.size)
-        # An entry with one batch cannot become sparse later, so its size is not stored. That saves space on a
-        # full disk.
+        # Store the size only if a move could ever free space. An entry with one batch cannot become partly
+        # unused later, and omitting its size saves space on a full disk.
         if found.batches > 1 or found.is_sparse:
             self._op.entries.add(index=search.index, **found._asdict())
         self._op.below = self.next_index = search.index + 1

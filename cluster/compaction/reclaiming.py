@@ -24,10 +24,10 @@ _URGENT_WAIT_US = 10_000_000
 #: On full disks, an entry is freed once a 16th of its bytes, or two pages of the store, are unused.
 _URGENT_ONE_IN = 16
 _URGENT_BYTES = 8 << 10
-#: Moves on full disks write much and free little, so a run ends after this many operations.
+#: On full disks, moving batches writes much and frees little, so reclaiming stops after this many operations.
 _URGENT_OPS = 1_024
-#: The leader remembers this many entries that wait for their batches to expire. It searches any further ones
-#: again in each run.
+#: The leader remembers at most this many entries that wait for their batches to expire. Entries beyond this
+#: limit are searched again each time that reclaiming runs.
 _MAX_WAITING = 200_000
 
 
@@ -62,7 +62,7 @@ class Reclaiming:
         self._waiting = set() if waiting is None else waiting
         self._entries_left = float("inf") if max_entries is None else max_entries
         self._stored_ops = 0
-        #: This is the log's base index at the first step. The next run handles later entries.
+        #: Reclaiming stops at this index, the log's base index at the first step. Later entries must wait.
         self._last_index = 0
         self._draft = RewriteDraft(on_full_disk=True)
         #: The entry that is being searched, and the weight of its batches that will soon expire.
@@ -147,8 +147,8 @@ class Reclaiming:
     def _is_worth_freeing(self, reader: Reader, index: int) -> bool:
         found = references.read(reader, index)
         if not found.size:
-            # The entry's size was never stored, only the bytes that rewrites have left unused. So the entry
-            # is worth freeing if a read at ``limit`` finds that the entry is no longer than that.
+            # Only the entry's unused bytes are stored, not its size. The entry is worth freeing if it has at
+            # most ``limit`` bytes, which is the case if a read at that position returns nothing.
             limit = UNUSED_ONE_IN * waste.read(reader, index)
             return limit > 0 and not reader.get_slice(Table.JOURNAL, journal.row_key(index), limit, 1)
         if self._urgent:

@@ -21,10 +21,10 @@ from holdfast.v1 import log_pb2
 
 _INDEX = struct.Struct(">Q")
 _NOTHING = log_pb2.Op()
-#: These messages are kept, because compaction finds an entry's batches by them. They hold no text of users.
+#: Stripping keeps these messages, which compaction needs to find an entry's batches. They hold no user text.
 _BATCH_MESSAGES = (log_pb2.AppendOp, log_pb2.BatchRewrite)
-#: The caller's name is kept too. So an entry that holds only publishes stays unchanged, and can still be used
-#: to repair any peer's copy.
+#: Stripping keeps the caller's name too, so that an entry with only publishes stays unchanged. Such an entry
+#: can still be used to repair any peer's copy.
 _PRINCIPAL = log_pb2.Op.DESCRIPTOR.fields_by_name["principal"].full_name
 
 

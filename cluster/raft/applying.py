@@ -47,7 +47,7 @@ class Applying(RaftParts):
 
         Their effects and the applied index are written in one transaction.
         """
-        # Check followers too, because a leader can raise the commit index and step down in the same tick.
+        # A follower may need the cap too: it may have raised the commit index as leader earlier in this tick.
         if self._SyncObj__raftState == LEADER or self._SyncObj__raftCommitIndex > self._commit_floor:
             self._cap_commit()
         index = self._SyncObj__raftLastApplied
@@ -114,8 +114,8 @@ class Applying(RaftParts):
         if not self.roster.may_apply(present, former, index):
             return False
         if former is None or former.level != present.level:
-            # Report a change of topics at a new level. The groups then check their topics again, and store
-            # any state that level 1 kept only in memory.
+            # When the feature level changes, signal a change of topics. That makes the groups check their
+            # topics again, and store any state that level 1 kept only in memory.
             self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # The state machine must read the feature level again.

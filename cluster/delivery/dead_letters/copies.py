@@ -50,7 +50,7 @@ def find_copies(reader: Reader, topic: str, row: IndexRow, batch: DecodedBatch, 
 def _failed_record(reader: Reader, headers: Headers) -> tuple[PartitionKey, int] | None:
     failed = failed_record_id(headers)
     topic = None if failed is None else topics.find(reader, failed.topic)
-    # A topic that is newer than the failed record only reuses the name of the record's deleted topic.
+    # If the topic is newer than the failed record, the record came from a deleted topic of the same name.
     if failed is None or topic is None or failed.append_time_us < topic.created_at_us:
         return None
     return (topic.id, failed.partition), failed.offset

@@ -110,7 +110,7 @@ def find(
     if floor is None:
         if not definition.reads(place.topic.name):
             return None
-        # The record may have been removed before the group was created, so the group may not have missed it.
+        # Report an expired record as removed, not as missed: it may have expired before the group existed.
         return _REMOVED if _is_expired(reader, place) else Whereabouts(settled=False)
     flow = flow_keys.flow_key(group, place.topic.id, place.partition)
     if not is_settled(reader, group, place):

@@ -17,7 +17,7 @@ from holdfast.storage.batch_rows import IndexRow
 #: If a member needs less than half of a batch that is larger than this, the broker sends only the needed
 #: part.
 LARGE_BATCH = 16 << 10
-#: A run of fewer records than this, such as a single retry, does not justify encoding its whole batch.
+#: For fewer records than this, such as one retry, it is not worth encoding the whole batch to cut them out.
 _LONG_RUN = 8
 
 

@@ -84,12 +84,12 @@ def next_delivery(
     is_owner = group.definition.ordering == Ordering.PARTITION
     failing = [flow for flow in flows if len(flow.retrying)]
     if turns.is_new and not (is_owner and holder.in_flight):
-        # Read the member's downtime from the stored retry rows, because the leader forgets a group while the
-        # group has no members.
+        # If a suspect keeps crashing members, start a "rest": a period in which other records go before
+        # suspects. The downtime comes from the stored retry rows, as the leader forgets an empty group.
         rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
         seconds = turns.rest_after_crashes(rows, stamp_us, now)
-        # During a rest, other records go before suspects. This debt also holds back retries for the first
-        # half of the rest, because one slow retry could otherwise use up the whole rest.
+        # This debt holds back ordinary retries for the first half of the rest, because one slow retry could
+        # otherwise use up the whole rest.
         holder.share.debt += seconds * holder.share.calls / 4
         # A partition's owner repeats this check until it has had a rest, because it may later take over a
         # partition with a suspect, together with healthy partitions.

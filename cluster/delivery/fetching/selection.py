@@ -41,9 +41,9 @@ from holdfast.storage.port import Reader
 MOST_LOOKED_AT = 16_384
 #: Finding a record's tenant costs as much as passing over this many records.
 _TENANT_LOOKS = 4
-#: Released runs of fewer records than this are combined into one sparse batch.
+#: Ranges of released records that are shorter than this are combined into one sparse batch.
 _SHORT_RUN = 64
-#: Small batches are joined up to this many records even for a member that has fewer credits.
+#: Read ahead and join small batches up to this many records, even if the member has fewer credits.
 _MIN_AHEAD = 32
 #: If another member died or fell silent with some records, a handler holds at most this many of them. A
 #: handler with a higher concurrency may hold as many as it handles at once.
@@ -138,8 +138,8 @@ class Selection:
         self._judging = False
         self._end = 0  # The current flow's log ends at this offset.
         self._lease = holder.lease + 1
-        #: A run of one key's records must be shorter than one slot's share of the prefetch, so that the
-        #: prefetch has room for other keys, which keep the other slots busy.
+        #: Limit the records of one key that are sent together to less than one slot's share of the prefetch.
+        #: That leaves room for other keys, which keep the other slots busy.
         self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()
         #: A client that cannot read sparse batches gets the stored batches of the picked records, which are
@@ -288,8 +288,8 @@ class Selection:
         if pick is None:
             return False
         offset, columns = pick
-        # Count the records that must end before this retry can start, because a member starts records in the
-        # order of delivery. Ordered partitions take turns instead, so there the count is 0.
+        # A member starts records in the order of delivery, so count the records that must finish before this
+        # retry can start. The count is 0 for ordered partitions, which a member serves in rotation.
         ahead = 0 if isinstance(flow, OrderedFlow) else holder.in_flight - holder.concurrency
         share.add(flow.key, offset, ahead, partial(flow.is_with, holder, offset))
         self._reserve(flow, offset, columns)
@@ -464,7 +464,7 @@ class Selection:
         backlogs = flow.backlogs(offset for offset, _ in picks[start:]) if self._holder.key_runs else []
         self._fetched.has_backlog |= bool(backlogs)
         definition = self._group.definition
-        # Records that are queued in a worker would count against these limits, so none is sent early.
+        # Send one record per key under these limits, as records queued in a worker would count against them.
         is_limited = definition.tenant_concurrency or definition.tenant_rate or definition.max_lease_ms
         if is_limited or definition.rate_limit or self._longest_run < 2:
             return used
@@ -712,6 +712,6 @@ class Selection:
 
 
 def _lacks_copies(stored: Slice) -> bool:
-    # A search for the mark finds every redriven copy, except in a batch with removed records, which the
-    # removal may have compressed.
+    # Every redriven copy contains `MARK`, so a batch without these bytes has no copy. But removing records
+    # may have compressed the batch, which would hide the bytes.
     return bool(stored.joined) or (not stored.row.removed and redrives.MARK not in stored.data)

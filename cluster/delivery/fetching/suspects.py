@@ -20,8 +20,8 @@ from holdfast.cluster.delivery.partition.retrying import Retry
 
 #: A suspect that is probably healthy gets this width, so any number of other records may run beside it.
 _UNLIMITED = 1 << 62
-#: The leader reviews a member's suspects only once one in this many of their leases may have ended. That
-#: keeps the average cost of an ack constant.
+#: The leader checks which suspects a member still holds only after 1/64 of that number of leases may have
+#: ended. That keeps the average cost of an ack constant.
 _REVIEW_EVERY = 64
 
 
@@ -61,8 +61,8 @@ class SuspectSearch:
     def __init__(self) -> None:
         self.aside: Holder | None = None
         self._held: dict[Holder, _Held] = {}
-        #: This maps each width to the latest send time among the suspects of that width that were then
-        #: settled.
+        #: This maps each width to the latest time at which a suspect of that width was sent. Only suspects
+        #: that have since been settled count.
         self._passed: dict[int, int] = {}
 
     def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:
@@ -79,8 +79,8 @@ class SuspectSearch:
         if (held := self._held.get(holder)) is None:
             return False
         kept, count = _Held(holder.share.sent - holder.in_flight), len(held.suspects)
-        # Take the higher of two estimates, because the first misses a lease that was lent to a transaction:
-        # such a lease ends later, without changing the member's counts.
+        # The first estimate misses a lease that was lent to a transaction, because such a lease ends later
+        # without changing the member's counts. The second estimate makes up for that.
         may_have_ended = max(kept.ended - held.ended, count - holder.in_flight, 0)
         if may_have_ended < count // _REVIEW_EVERY and not holder.gone:
             return True
@@ -147,7 +147,7 @@ class SuspectSearch:
         """Return a suspect's width, in view of the suspects that were settled since its loss."""
         passed = min((width for width, at in self._passed.items() if at >= row.due_us), default=_UNLIMITED)
         if not (row.width or passed):
-            # A suspect of width 0 has been settled since this loss, so pausing the whole process found no
-            # crash. Width 1 still runs this suspect alone, but without that pause.
+            # Width 0 pauses the member's whole process. Since this record was lost, another suspect has run
+            # that way without a crash. So use width 1, which runs this record alone but without the pause.
             return 1
         return _UNLIMITED if passed < row.width else row.width

@@ -9,7 +9,7 @@ from holdfast.cluster.group_definition import Ordering, Semantics
 #: A member may delay its acks by this many times ``settle_delay``, but by at most ``_MAX_MS``.
 _DELAYS = 3
 _MAX_MS = 30
-#: Acks are delayed only if credits and ``max_unacked`` allow this many times the records in flight.
+#: Acks are delayed only if credits and ``max_unacked`` are both at least this multiple of ``in_flight``.
 _HEADROOM = 8
 
 
@@ -19,7 +19,7 @@ def ack_interval_ms(state: GroupState, holder: Holder) -> int:
     # Other kinds of group need prompt acks, which can free a key, a tenant or the window for another member.
     if definition.ordering != Ordering.PARTITION or definition.semantics != Semantics.AT_LEAST_ONCE:
         return 0
-    # These limits need prompt acks, or a handled record could use up its last attempt or outlast its lease.
+    # With these limits, a delayed ack could cost a handled record its last attempt, or let its lease expire.
     if definition.max_attempts or definition.max_lease_ms:
         return 0
     if definition.rate_limit:

@@ -60,8 +60,8 @@ class MemberAdmission:
             session.end(LimitExceededError(f"group {state.name!r} has {most} members, which is the maximum"))
             return
         if not present.sessions:
-            # Pass the records that retention has removed. Usually a fetch does that, but this group had no
-            # streams, and so made no fetches.
+            # Move the group past the records that retention has removed. Usually a fetch does that, but this
+            # group had no connected members to fetch.
             with state.context.read() as reader:
                 for partition in state.partitions:
                     self._progress.pass_trimmed(reader, partition, now)
@@ -111,8 +111,8 @@ class MemberAdmission:
             # Postpone the welcome while the leader waits for returning members. An earlier leader removed
             # this member, and may have given its records to a member that has not returned yet.
             return
-        # Work out whether the member's records were kept for it. With partition owners, they are kept as long
-        # as its seat is. Otherwise they are kept only while a new leader waits for returning members.
+        # If partitions have owners, a new leader keeps a member's records for it until the member is removed.
+        # Otherwise the leader keeps them only during its initial wait for returning members.
         is_waited_for = state.members.seats[session.member].inherited if state.owned else state.gathering
         lease_recovery.continue_calls(state.partitions, session, now)
         try:
@@ -129,8 +129,8 @@ class MemberAdmission:
             session.end(UnavailableError(f"a batch is being repaired; {_JOIN_AGAIN}"))
             return
         if kept and state.definition.max_lease_ms:
-            # Claimed records have lease 0. Note its start, so that `max_lease_ms` ends it even if the member
-            # never gets another lease.
+            # Records that a returning member keeps get lease number 0. Note when that lease starts, so that
+            # `max_lease_ms` ends it even if the member never gets another lease.
             session.holder.ages.note(0, now, state.definition.max_lease_ms / 1_000)
         earlier, session.earlier = session.earlier, None
         if earlier is not None:
@@ -258,8 +258,8 @@ class MemberAdmission:
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
-            # Another member may now handle a key's run again from its start. A new assignment keeps this
-            # member from acking the later records of that run.
+            # If this member holds several records of one key, another member may now handle them again from
+            # the first. A new assignment keeps this member from acking the later records out of order.
             flows = (partition.flow for partition in state.partitions)
             if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
                 session.assignment_due = session.has_lost_run = True

@@ -97,8 +97,8 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
         behind_calls.update(it.first for it in leases if it.queue_id in busy)
         for queue_id in busy:
             behind_calls.update(queues.queues.get(queue_id) or ())
-    # More workers could not start a record that must wait for a running call, so the call's duration does not
-    # count as lag. A backlog that is older than the call still counts.
+    # Subtract a running call's duration from the lag of the records that must wait for that call, because
+    # more workers could not start them. Any lag from before the call still counts.
     overdue, longest = age_except(on_time), max(running.values(), default=0.0)
     if lag.is_ordered and lag.first in running and group and (owner := records[lag.first].holder):
         overdue = max(0.0, overdue - min(running[lag.first], _allowed_seconds(group, owner)))
@@ -180,8 +180,8 @@ def _is_held_back(group: LiveGroup, topic: str, now: float) -> bool:
         it.accepts_records and it.holder.takes for it in _readers(group, topic)
     ):
         return True
-    # Only a pause that the application chose counts. A handler pauses only after failures, and a member that
-    # holds records may pause just because it is full.
+    # Count a pause only if the application chose it. That excludes handlers, which pause only after failures,
+    # and members that hold records, which may have paused just because they are full.
     return any(_readers(group, topic)) and all(
         it.paused and not (it.breaker_is_open or it.holder.share.is_handler or it.holder.in_flight)
         for it in _readers(group, topic)

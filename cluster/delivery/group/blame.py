@@ -33,8 +33,8 @@ Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 
 #: The error of a record that becomes a suspect ends with these words.
 NOT_CHARGED = "; it is being checked, and no attempt was charged"
-#: Each loss divides a suspect's width by this factor. A larger factor would need fewer losses, but handling
-#: the suspects can take up to this many times as long as handling other records.
+#: Each loss divides a suspect's width by this factor. A larger factor would find the faulty record in fewer
+#: crashes, but suspects can take up to ``FACTOR`` times as long to handle as other records.
 FACTOR = 4
 
 
@@ -100,8 +100,8 @@ def ran_alone(state: GroupState, session: Session) -> bool:
     if not holder.share.is_handler:
         return True
     if not (holder.alone and session.hello.announces_suspects):
-        # A worker of an earlier release cannot pause its other groups, so running alone in this group must
-        # do.
+        # A worker of an earlier release cannot pause its other groups, so it is enough that the record ran
+        # alone in this group.
         return holder.alone
     return holder.is_isolated and any(it.flow.is_extended(holder) for it in state.partitions)
 

@@ -55,10 +55,10 @@ def keep_in_order(
     has_stayed_owner = isinstance(flow, OrderedFlow) and not resent_below
     if has_stayed_owner and not kept:
         return kept  # The same member gets all these records again, in order.
-    # Tell whether this member itself must have settled its settled claims. Another member can have settled
-    # them only after getting the partition, or the start of a key's run.
+    # Some claimed records may be settled already. Work out whether only this member can have settled them,
+    # which is so unless another member got the partition, or records of a key that this member held.
     has_settled_itself = has_stayed_owner or (earlier is not None and not earlier.has_lost_run)
-    # This maps each key queue that has a claim to whether the member may keep the queue's next claim.
+    # For each key queue seen so far, this says whether the member may keep its next claim in that queue.
     is_whole: dict[int, bool] = {}
     still_kept: list[int] = []
     offsets = (offset for first, end in claimed for offset in range(first, end))

@@ -277,8 +277,8 @@ def _first_that_waits(partition: GroupPartition) -> _Cause | None:
     flow, record = partition.flow, groups_pb2.BOTTLENECK_RECORD
     pause = flow.current_pause()
     if pause is not None:
-        # Weigh the pause as only half of `max_unacked` records. A key that fills most of the window then
-        # outweighs the pause, and is reported as the cause instead of that key's first record.
+        # Weigh the pause as only half of `max_unacked` records. If one key has most of the unacked records,
+        # the diagnosis then blames that key, and not just the key's first record.
         return _Cause(max(1, flow.max_unacked // 2), record, partition, pause.offset)
     waiting = [offset for offset in flow.retrying if flow.leases.at(offset) is None]
     return _Cause(len(waiting), record, partition, waiting[0]) if waiting else None

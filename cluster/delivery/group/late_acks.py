@@ -146,6 +146,6 @@ def _overtakes(state: GroupState, record: Handled, *, is_parked: bool) -> bool:
         return True
     if is_parked or owner is None or not owner.holder.lease or flow.leases.at(record.offset) is not None:
         return False
-    # An ack under an older lease overtakes, because the member's newer lease may have redelivered earlier
-    # records without this record.
+    # An ack under any lease but the member's newest counts as out of order, because a newer lease may have
+    # redelivered earlier records without this record.
     return record.lease != (owner.id if owner.stored is None else owner.stored.session, owner.holder.lease)

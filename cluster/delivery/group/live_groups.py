@@ -438,8 +438,8 @@ class LiveGroups:
             return
         group = self.groups.get(name)
         if group is None:
-            # This timer comes from `_scan`: no member of an earlier leader has returned. Load the group, so
-            # that it removes the seats of those members.
+            # `_scan` set this timer for a group with stored members, and none of them has returned to this
+            # leader. Load the group, so that it removes those members.
             group = self.groups[name] = LiveGroup(name, self._context, self._since)
             group.changed(0, now)
         group.tick(now)

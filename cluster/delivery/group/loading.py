@@ -321,8 +321,8 @@ class Loading:
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
         if self.state.owned:
-            # `give` assigns a new alias, which only an owned partition may get. In other groups, a busy key
-            # still waits for an ack that carries the old alias.
+            # Call `give` only if partitions have owners, because it assigns a new alias (the number by which
+            # members name the partition). In other groups, a busy key still awaits an ack with the old alias.
             self.state.give(partition, row.owner)
         else:
             for session in self.state.sessions_of(partition):

@@ -18,7 +18,7 @@ from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: One step reads this many records, at about 2 us each. The constant below is the pause between steps.
+#: One step reads ``STEP`` records, at about 2 us each, and ``PAUSE`` seconds pass between steps.
 STEP = 1_024
 PAUSE = 0.010
 #: After a damaged batch, reading ahead pauses this long and leaves the repair to a member's fetch.

@@ -233,7 +233,7 @@ class Proposing:
         state = self._state
         topic = state.topics[key[0]]
         definition, late = state.definition, bool(state.topics_seen)
-        # Search the queue too: a reload may show a new topic before the stream that added it is admitted.
+        # Include the streams that await admission: a reload may show a topic that one of them has added.
         for session in (*state.members.sessions.values(), *self._admission.queue.waiting):
             if session.hello.definition is None and topic.name in session.hello.topics:
                 # The member that names a topic chooses where the group starts in it.

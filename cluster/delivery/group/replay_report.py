@@ -10,7 +10,7 @@ from holdfast.storage import groups, members
 from holdfast.storage.port import Reader
 from holdfast.v1 import replays_pb2 as pb
 
-#: An end that is further away than a hundred years is not reported.
+#: The report omits a replay's estimated end if that is more than a hundred years away.
 _MAX_SECONDS = 100 * 365 * 86_400
 #: The report says that live records hold up a replay only once the replay is this old.
 _PATIENCE_US = 30_000_000

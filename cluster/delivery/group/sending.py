@@ -173,8 +173,8 @@ class Sending:
         if self.definition.rate_limit and allowed != 0:
             allowed = min(self.rate_limit.allowance(session, now), allowed or session.holder.credits)
         if allowed == 0:
-            # Pass the turn on. The member is woken when it can get records again, for example once it has
-            # received its assignment.
+            # Let the next waiting member fetch instead. This member is woken when it can get records again,
+            # for example once it has received its assignment.
             session.holder.linger_until = None
             self.turns.pass_on(session)
             return None

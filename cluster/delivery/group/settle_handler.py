@@ -33,7 +33,7 @@ from holdfast.errors import (
 from holdfast.storage.retries import MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: This maps each kind of nack to its stored cause. Only a release that is repeated too often is charged.
+#: This maps each kind of nack to its stored cause. A release is stored only if it is repeated too often.
 NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
     bus_pb2.NACK_KIND_RETRY: log_pb2.RETRY_CAUSE_NACK,
     bus_pb2.NACK_KIND_PARK: log_pb2.RETRY_CAUSE_PARK,
@@ -41,15 +41,15 @@ NACK_CAUSES: dict[int, log_pb2.RetryCause] = {
     bus_pb2.NACK_KIND_RELEASE: log_pb2.RETRY_CAUSE_NACK,
 }
 _TOO_OFTEN = "given back too often"
-#: Workers before release 0.8 do not set ``is_planned``, but their traceback names the exception.
+#: Workers before release 0.8 do not set ``is_planned``, so the leader looks for RetryLater in the traceback.
 _RETRY_LATER = re.compile(r"^RetryLater(:|$)", re.MULTILINE)
 
 #: A Settle may have at most this many acks, nacks, extensions and offset runs, because each may need its own
 #: refusal.
 MAX_ITEMS = 16_384
 
-#: A Settle may name at most this many offsets. A run counts as at most ``_MOST_HELD`` offsets, because a
-#: partition never has more in flight.
+#: A Settle may name at most this many offsets. One range counts as at most ``_MOST_HELD`` offsets, because a
+#: partition never has more records than that in flight.
 MAX_NAMED = 2_000_000
 _MOST_HELD = 200_000
 _FEW = MAX_NAMED // _MOST_HELD
@@ -188,8 +188,8 @@ class SettleHandler(NamedTuple):
                 session.confirm(message.number)
             elif message.number or refusals:
                 session.send(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
-            # After a refused ack behind an unsettled record, that earlier record may be handled again. A new
-            # assignment then makes the member forget the refused ack, so that the order is kept.
+            # If an ack was refused because an earlier record is unsettled, both records may be handled again.
+            # A new assignment makes the member forget the refused ack, so that the order is kept.
             session.assignment_due |= self.tally.has_late_follower
 
         receipt = Receipt(answer)

@@ -140,8 +140,8 @@ class Skipping:
         """Skip a run of removed records at the cursor, and return the cost. At the floor, all go at once."""
         first, end = flow.cursor, min(hole.next_offset, flow.stop)
         if first < flow.seen:
-            # Only move past the records below ``seen``: ``pass_removed`` has settled them, or members still
-            # hold them.
+            # Do not settle the records below ``seen`` here: ``pass_removed`` has already settled them, or
+            # members still hold them.
             end = min(end, flow.seen)
         else:
             if first > flow.window.floor:

@@ -109,13 +109,13 @@ class Transactions:
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)
             if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # A new alias means that a seek has happened, which outdates the transaction's floor.
+                # A seek changes the partition's alias, and makes the transaction's floor stale.
                 same_alias = partition.alias == claim.partitions[partition]
                 if same_alias and claim.floors.get(flow.key) == flow.window.floor:
                     flow.durable = flow.window.floor
                     self._notifications.notify_committed(partition)
                 else:
-                    # The records are already stored as settled. This proposal only gets the floor reported.
+                    # The log has the acks already. Propose the floor only so that members are told of it.
                     self._settling.floor(flow.key, flow.window.floor, now)
             self._progress.lease_ended(partition)
             self._notifications.wake(partition)

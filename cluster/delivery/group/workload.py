@@ -32,8 +32,8 @@ def workload_of(holders: Iterable[Holder], flows: Iterable[Flow], *, at_most_onc
         at_most_once: records are settled when they are sent, so a member that has enough of them is known by
             its credits only.
     """
-    # This counts the records that wait behind the first record of a key's run, because they occupy no
-    # handler.
+    # A member handles the records of one key one at a time, so only the first of them keeps a handler busy.
+    # Count the others for each member, to subtract them from its records in flight below.
     behind = Counter[Holder]()
     for flow in flows:
         if isinstance(flow, KeyedFlow) and (shared := flow.key_queues.shared):

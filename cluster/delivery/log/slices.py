@@ -137,8 +137,8 @@ def join_following(
     try:
         return _join(start, rows, batches)
     except CorruptBatchError:
-        # The row's hash does not reveal damage from before the batch was stored. End the join before the
-        # damaged batch.
+        # The batch was damaged before it was stored, so its row's hash still matched. Join only the batches
+        # before the damaged one.
         intact = list(takewhile(matches_checksum, batches))
         return _join(start, rows[: len(intact)], intact)
 

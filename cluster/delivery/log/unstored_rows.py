@@ -32,7 +32,7 @@ class UnstoredRows:
         # Each value holds the owner, and the generation in which it got the partition.
         self._owners: dict[PartitionKey, tuple[str, int]] = {}
         self._topics_seen: frozenset[int] = frozenset()
-        #: The stored fences, which a seek sets.
+        #: Each partition's stored ``fence``, which is the log index of the last seek.
         self._fences: dict[PartitionKey, int] = {}
 
     def lay_over(self, stored: GroupRows | None, visible: int) -> GroupRows:

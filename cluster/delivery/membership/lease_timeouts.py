@@ -12,8 +12,8 @@ from itertools import count
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition
 
-#: A silent stream keeps the leases that it has extended, so the leader checks it again this many times per
-#: timeout.
+#: The leader rechecks a silent stream this many times per ack timeout, because the stream may hold extended
+#: leases that expire later.
 _AGAIN = 8
 
 

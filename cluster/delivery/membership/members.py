@@ -113,7 +113,7 @@ class Members:
         if seat is None:
             return False
         seat.session = None
-        # A member that was never welcomed has not returned, so its time of absence continues.
+        # Restart the time of absence only if the member was welcomed. Otherwise it never really returned.
         if session.welcomed:
             seat.away_since = now
         # A static member keeps its seat after an orderly stop, because it is expected to restart.

@@ -49,11 +49,11 @@ class FairFlow(KeyedFlow):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition, limits: TenantLimits) -> None:
         self.limits = limits
         self.tenants = TenantQueues(key, limits)
-        #: The tenants with due retries take turns, within the share of a member's time that retries get.
+        #: Due retries are queued here by tenant, so that tenants also take turns at being retried.
         self.due = TenantQueues(key, limits)
         self.fair_by = definition.fair_by
         self._by_key = definition.ordering == Ordering.KEY
-        #: This counts each tenant's failed records. It is computed at most once per call.
+        #: This caches each tenant's number of failed records. ``pick_in_turn`` resets the cache to None.
         self._failed: Counter[int] | None = None
         #: This caches the result of ``_queues_ahead``. None means that the result must be computed again.
         self._ahead: dict[int, int] | None = None

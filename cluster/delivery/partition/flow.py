@@ -22,11 +22,11 @@ from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2
 
-#: A record counts as failed once one session has released it this often, with no pause of the session in
-#: between. Otherwise the record could be delivered and released forever.
+#: A record counts as failed once one session has released it this often without pausing delivery in between.
+#: Otherwise the record could be delivered and released forever.
 MOST_RELEASES = 100
 
-#: A run of offsets gets at most this many refusals. The last one covers the rest of the run.
+#: One range of offsets in a Settle gets at most this many refusals. The last covers the rest of the range.
 MOST_REFUSED = 4
 
 #: This function returns the batch that holds an offset. It may raise DamagedRowError.

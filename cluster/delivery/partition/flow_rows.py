@@ -64,9 +64,9 @@ class FlowRows(ABC):
         self.cursor = 0
         #: The flow tracks no record from this offset on. The value is never below the cursor.
         self.seen = 0
-        #: If true, records far ahead are already settled, as at the start of a named replay. ``seen`` then
-        #: passes them only gradually, in ``notice_gaps``, because every record below ``seen`` takes the slow
-        #: path and is exempt from ``max_retrying``.
+        #: If true, records far ahead are already settled, as at the start of a named replay. ``notice_gaps``
+        #: then raises ``seen`` step by step. A jump past them all would put every record in between on the
+        #: slow path, and exempt it from ``max_retrying``.
         self.has_gaps = False
         #: Records below this offset have been checked for skipping, so the cursor may advance to it.
         self.judged = 0
@@ -82,8 +82,8 @@ class FlowRows(ABC):
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
         self._releases: dict[int, tuple[Holder, int, int]] = {}
-        #: These undecided transactions hold leases in this flow. ``_let_go`` has those of their offsets that
-        #: members have acked or nacked meanwhile.
+        #: ``_transactions`` lists the undecided transactions that hold leases in this partition. ``_let_go``
+        #: holds the offsets of those leases that members have acked or nacked meanwhile.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()
         self._dying: list[int] = []

@@ -18,7 +18,7 @@ class HandoutTimes:
         #: This is the time of the member's last ack or failure, or else the time at which it joined.
         self.last_outcome = 0.0
         self.has_long_calls = False
-        #: Each mark holds the first lease of a period, and the time at which the period's last second began.
+        #: Each item covers consecutive leases, and holds (first lease, approximate start of the last lease).
         self._marks: list[tuple[int, float]] = []
 
     def note(self, lease: int, now: float) -> None:

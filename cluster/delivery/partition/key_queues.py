@@ -38,9 +38,9 @@ class KeyQueues:
         self.ready: deque[int] = deque()
         #: Queues whose first record failed and is not leased, with that record's offset.
         self.waiting: dict[int, int] = {}
-        #: This maps each queue with several leased records to their number minus one. Several records are
-        #: leased if they were sent as a key's run, or if a reconnected member has claimed records whose acks
-        #: were lost.
+        #: For each queue with several leased records, this counts those after the first. That happens if a
+        #: key's records were sent together, or if a reconnected member has claimed records whose acks were
+        #: lost.
         self.shared: dict[int, int] = {}
 
     def hold(self, queue_id: int) -> None:

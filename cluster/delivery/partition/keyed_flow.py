@@ -134,7 +134,7 @@ class KeyedFlow(Flow):
                 if queue_id or offset not in self._ghosts:
                     self.leases.add(it.holder, offset, it.lease, queue_id)
                 else:
-                    # A lease from before a seek only blocks its key, so a record without a key needs none.
+                    # Drop the lease: after a seek it serves only to block a key, and this record has none.
                     self._ghosts.remove(offset)
             self.unknown_keys.remove(offset)
 
@@ -370,8 +370,8 @@ class KeyedFlow(Flow):
     def _may_hold(self, lease: Lease) -> bool:
         queue_id = lease.queue_id
         queues = self.key_queues.queues
-        # Refuse a busy key, unless only other claims hold it. Two claims can share a key if an earlier leader
-        # sent both as a run, or sent the second after an ack of the first that never reached the log.
+        # Refuse a busy key, unless only other claims hold it. Two claimed records can share a key if an
+        # earlier leader sent them together, or sent the second after an ack of the first that was then lost.
         if queue_id in queues and (queue_id not in self._claimed or queues[queue_id] is not None):
             return False
         if queue_id:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 
-#: The leader times at most ``calls`` plus this many retries of a member, because each fetch checks them all.
+#: Track at most ``calls`` plus this many retries per member, because each fetch checks every tracked retry.
 _MOST_QUEUED = 128
 #: The measured times decay by this factor with each retry that ends.
 _FADING = 0.9
@@ -25,14 +25,14 @@ class RetryShare:
     #: If true, the member is a handler, which settles after each call. Other members might wait for more
     #: records before they settle any.
     is_handler: bool = False
-    #: The member has got no record since it paused, so a single credit means a circuit breaker's trial.
+    #: The member has got no record since it paused. If it grants one credit, its circuit breaker is testing.
     has_paused: bool = False
     #: The last fetch left a due retry for other members.
     has_left_some: bool = False
     #: The number of records that the member has been sent.
     sent: int = 0
-    #: This maps each retry to the value of ``_ended`` at which its call starts, and to a function that tells
-    #: whether the member still holds it.
+    #: For each retry that the member holds, this has the value that ``_ended`` must reach before the retry's
+    #: call starts, and a function that tells whether the member still holds the retry.
     held: dict[tuple[PartitionKey, int], tuple[int, Callable[[], bool]]] = field(default_factory=dict)
     #: The seconds of handler time that retries have used beyond their half share.
     debt: float = 0.0
@@ -64,8 +64,8 @@ class RetryShare:
             return 0
         most, half = min((in_flight + credits) / 2, self.calls + _MOST_QUEUED), self.calls / 2
         if self._running_seconds:
-            # Quick retries spend most of their time queued in the member. Scale by the ratio of held time to
-            # running time, so that running retries occupy half of the slots.
+            # Quick retries spend most of their time queued in the member, so more must be sent to keep half
+            # of the slots busy with retries. The factor is the ratio of held time to running time.
             most = min(most, half * self._held_seconds / self._running_seconds)
         elif self.is_handler and not self._held_seconds:
             most = min(most, half)

@@ -20,8 +20,8 @@ _KILLS = 3
 class SuspectTurns:
     """Lets other records go first for as long as the last suspects have taken."""
 
-    #: If true, the member has had no rest yet for the downtime that a crashing suspect may have caused.
-    #: During a rest, other records go before suspects.
+    #: If true, the leader must still check whether a suspect has caused downtime before this member joined.
+    #: If so, other records go before suspects for a while.
     is_new: bool = True
     #: When the member was sent its last suspect.
     began: float | None = None

@@ -37,7 +37,7 @@ class UnstoredAcks:
 
     def add(self, holder: Holder | None) -> FreedQueues:
         """Keep the queues in ``freed`` for a holder, or for nobody, until ``remove`` is called."""
-        # Keep the queues for nobody if the holder serves `Receive`, whose callers can be different programs.
+        # A `Receive` holder must wait even for its own acks, because its callers can be different programs.
         ack = FreedQueues(None if holder is None or holder.settles_whole else holder, self.freed)
         self._latest.update(dict.fromkeys(self.freed, ack))
         self._acks[ack.holder] += 1

@@ -36,12 +36,12 @@ from holdfast.v1 import log_pb2
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
-#: Acks that no caller waits for are stored only once in this many settle delays, because one log entry costs
-#: a cluster of three as much as delivering a few hundred records. All groups propose at the same times, so
-#: they share the entry.
+#: Acks that no caller waits for are stored at intervals of this many times ``settle_delay``, because one log
+#: entry costs three brokers as much as delivering a few hundred records. All groups propose at the same
+#: times, so they share the entry.
 SPACING = 10
-#: While fewer than `FEW_RECORDS` records are acked, `LONG_SPACING` replaces `SPACING`. More acks must not
-#: wait that long, because they would show as lag, and a crash would redeliver their records.
+#: While fewer than `FEW_RECORDS` acks are queued, `LONG_SPACING` replaces `SPACING`. A larger number of acks
+#: must not wait that long, because they would show as lag, and a crash would redeliver their records.
 FEW_RECORDS, LONG_SPACING = 256, 50
 
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
