@@ -80,7 +80,7 @@ class RecordTooLargeError(InvalidArgumentError):
 class SchemaError(InvalidArgumentError):
     """A value violates its topic's schema; ``path`` and ``rule`` say where and how."""
 
-    # This class keeps its parent's reason, because released clients keep retrying after an unknown reason.
+    # This class inherits `reason`, because older clients would keep retrying after a reason they do not know.
 
     @property
     def path(self) -> str:

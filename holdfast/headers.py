@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-#: The prefix of Holdfast's own headers. Up to the count and size below, a record's limits ignore them.
+#: The prefix of Holdfast's own headers. A record's limits ignore such headers, up to the two maximums below.
 OWN = "holdfast-"
 MAX_OWN_HEADERS = 32
 MAX_OWN_BYTES = 16 << 10

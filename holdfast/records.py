@@ -38,7 +38,7 @@ _MIN_HEADER_ENCODED = 2
 _ZSTD_LEVEL = 3
 #: A zstd frame that needs a larger window than this is refused, to bound the reader's memory.
 _ZSTD_WINDOW = 16 << 20
-#: From this many bytes on, the values of a batch bypass protobuf, which is faster only for smaller batches.
+#: From this size on, a batch's values are encoded and parsed without protobuf, which is slower at such sizes.
 _IN_PLACE_BYTES = 32 << 10
 #: Translates the last byte of a varint to 1, and all others to 0.
 _ENDS_VARINT = bytes(byte < 0x80 for byte in range(256))

@@ -18,8 +18,8 @@ from holdfast.v1 import header_views_pb2, records_pb2
 #: The headers of one record. Names may repeat, and the order is kept.
 Headers = Sequence[tuple[str, bytes]]
 
-#: Headers are decoded in bulk only if at least this many records have headers, and these records are at least
-#: one in this many of the batch.
+#: A batch's headers are decoded in bulk only if at least ``_MANY`` records, and at least 1/``_MANY`` of all
+#: its records, have headers.
 _MANY = 8
 
 _pair = attrgetter("name", "value")

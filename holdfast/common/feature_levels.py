@@ -50,7 +50,7 @@ TENANTS = Feature(3, "fair_by needs", "fair_by")
 APPLIED_REPORTS = Feature(4, "a follower's reports of its applied index need")
 CLOCK_REWINDS = Feature(4, "rewinding the clock needs")
 COMPACTION = Feature(4, "compaction needs", "limits.compact_after_ms", (0,))
-#: From this level on, a partition stores whether its removed batches lay before or after a cut.
+#: A partition stores the log index of its last removed batch, to tell whether a cut lies before that batch.
 CUTS = Feature(4, "cuts need")
 DELAYS = Feature(4, "delayed records need")
 ERASE = Feature(4, "erasing needs")
@@ -68,7 +68,7 @@ STRIPPED_ENTRIES = Feature(4, "stripping log entries in a vacuum needs")
 
 ARCHIVE = Feature(5, "the archive needs")
 BOOKMARKS = Feature(5, "merged replays that follow or resume need")
-#: A group records events, such as a change of its filter, that can settle a record without handling it.
+#: A group stores events, such as a change of its filter, that may have settled records without handling them.
 CAVEATS = Feature(5, "caveats about settled records need")
 FILTER_LETTERS = Feature(5, "dead letters of filters need", "on_filter_error", (False,))
 LINEAGE = Feature(5, "remembering where records were copied needs")
@@ -94,7 +94,7 @@ WINDOWS = Feature(5, "complete windows need")
 
 #: A deleted topic leaves a row behind, so that a reader that starts at an earlier cut gets a warning.
 DELETED_NAMES = Feature(6, "warnings of deleted topics need")
-#: A transaction's result includes the groups' new floors, which saves the leader a second log entry.
+#: A transaction's result includes the groups' new committed offsets, which saves the leader a log entry.
 FLOORS = Feature(6, "floors in the results of transactions need")
 LOSSES = Feature(6, "giving up archived records needs")
 SECOND_LOSS = Feature(6, "isolating a record only after its second loss needs")

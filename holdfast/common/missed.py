@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from holdfast.v1 import groups_pb2
 
-#: For one day after a loss, new workers are warned of it and ``doctor`` reports it.
+#: For one day after a group has missed records, new workers get a warning and ``doctor`` reports the loss.
 _RECENT_US = 24 * 3600 * 1_000_000
 
 

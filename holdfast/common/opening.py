@@ -9,5 +9,5 @@ from typing import Any, TypeAlias
 #: Makes one attempt to reach a broker, and returns the connection.
 Attempt: TypeAlias = Callable[[], Awaitable[Any]]
 
-#: An opening client hands its attempt to this function, which may repeat it. The default calls it once.
+#: A client connects by passing an ``Attempt`` to this function, which may retry. The default tries once.
 OPENER: ContextVar[Callable[[Attempt], Awaitable[Any]]] = ContextVar("opener", default=lambda once: once())

@@ -54,5 +54,5 @@ def inherit_owner(
             else:
                 logger.warning("%s keeps its owner, because it is a hard link", path)
     except OSError as error:
-        # This fails for a link, and where a container or a network file system restricts root.
+        # Expect this for a symbolic link, and where a container or a network file system restricts root.
         logger.warning("%s keeps its owner, which cannot be changed: %s", path, error.strerror)

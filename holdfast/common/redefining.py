@@ -9,7 +9,7 @@ from holdfast.errors import GroupConflictError
 
 _T = TypeVar("_T")
 
-#: A writer loses a race only if another succeeds, so this many attempts suffice for this many writers.
+#: The number of attempts. Each lost race means that another writer won, so 100 attempts serve 100 writers.
 _MAX_WRITERS = 100
 
 

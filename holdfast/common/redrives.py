@@ -43,8 +43,8 @@ def is_for(
     group = addressee(topic, headers)
     if group is None:
         return True
-    # Every reader gets a copy without this header. Under the rules of release 0.4, compaction may have
-    # removed the original, which leaves the copy as the only record of its key.
+    # A copy without `REDRIVE_KEEPS_KEY` follows the rules of release 0.4, which let compaction remove the
+    # original. The copy might then be the only record of its key, so every reader gets it.
     if compacted and REDRIVE_KEEPS_KEY not in dict(headers):
         return True
     return group == reader and not rereads

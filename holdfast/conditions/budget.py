@@ -20,9 +20,9 @@ from holdfast.conditions.values import EvaluationError
 
 _T = TypeVar("_T")
 
-#: All users of a budget together may do this much work in one turn, which takes a few milliseconds.
+#: The units of work that all users of a budget may do in one turn (a few milliseconds) before they yield.
 TURN_WORK = 15_000
-#: Each character of an expression costs one unit of work for every block of this many bytes in the value.
+#: Reading a large JSON value costs one unit of work per character of the expression, per this many bytes.
 _BYTES_PER_WORK = 16 << 10
 #: The cost of raising an error and formatting its message.
 _ERROR_WORK = 30

@@ -23,7 +23,7 @@ PARSER_ERRORS = ("JSONDecodeError: ", "DecodeError: ", "ValidationError: ")
 
 #: The type of the CloudEvent that stands for a record that was not published as an event.
 PLAIN_RECORD_TYPE = "holdfast.record"
-#: The value of a CloudEvent without data in a compacted topic.
+#: In a compacted topic, a CloudEvent without data gets this value, as an empty value would delete its key.
 NO_DATA = b"null"
 
 KEY_ADVICE = "the target keeps the deleted key; compute new_key from the key alone"

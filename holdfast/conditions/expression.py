@@ -21,7 +21,7 @@ _T = TypeVar("_T")
 
 #: An error shows this many characters on each side of a mistake.
 _CONTEXT = 36
-#: A single comparison has about this length and costs this much work. Each further character costs one unit.
+#: An expression of up to 32 characters (about one comparison) costs 6 units. Each further character costs 1.
 _SHORT_LENGTH, _SHORT_WORK = 32, 6
 
 

@@ -15,7 +15,7 @@ from holdfast.conditions.values import EvaluationError
 
 _T = TypeVar("_T")
 
-#: If a turn exceeds its budget by more than this, the next turn is delayed by about twice the excess.
+#: If a turn overruns by more than ``_FREE_OVERDRAFT``, the next turn waits about twice the extra work's time.
 _FREE_OVERDRAFT, _REST_PER_WORK_S = 2 * TURN_WORK, 0.5e-6
 _MAX_REST_S = 0.25
 
@@ -38,7 +38,7 @@ class Pacer(Budget):
         self.spent_turns = 0
         self._waiting: dict[asyncio.Event, None] = {}
         self._is_planned = False
-        #: All calls share this evaluator, until one call takes it over for an evaluation of several turns.
+        #: The shared evaluator. A call that needs several turns takes it away and stores a new one here.
         self._spare = Evaluator(self)
 
     def spend(self, work: int) -> None:

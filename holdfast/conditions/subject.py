@@ -115,7 +115,7 @@ class Subject:
     def _decode(self) -> Any:
         text = self.value.removeprefix(BOM_UTF8)
         work = len(text) // _JSON_BYTES_PER_WORK
-        # Lists and maps are counted only if a search finds one, because searching is much faster.
+        # In a short text, search for a list or nested map first, because searching is faster than counting.
         if len(text) > _LARGE_JSON or _LIST in text or text.rfind(_MAP) > 0:
             work = len(text) // _NESTED_BYTES_PER_WORK + text.count(_LIST) + text.count(_MAP)
         try:

@@ -11,8 +11,8 @@ from holdfast.contexts.local_addresses import LOCAL
 
 #: By convention, a broker's TLS ports for tokens and for certificates are its plain port plus these numbers.
 TOKEN_PORT, CERTIFICATE_PORT = 2, 3
-#: A silent address gets at most this many connections at once, because it may be a load balancer. If one of
-#: three brokers is dead, the chance that all these connections lead to it is 1 in 40 million.
+#: If an address does not answer, the client opens up to this many connections, in case it is a load balancer.
+#: With one of three brokers dead, the chance that all connections lead to that broker is 1 in 40 million.
 MAX_CONNECTIONS = 16
 
 FileName = str | os.PathLike[str]

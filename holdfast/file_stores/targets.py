@@ -132,7 +132,7 @@ class Directory(Target):
         for folder in reversed(Path(name).parents[:-1]):
             inherit_owner(self._path / folder, within=self._path)
         try:
-            # For `if_absent`, the temporary file is the lock, as some shared file systems lack hard links.
+            # Mode "x" lets only one writer in. A hard link would too, but some file systems lack links.
             with open(unfinished, "xb" if if_absent else "wb", opener=_private) as file:
                 inherit_owner(unfinished, within=self._path)
                 file.write(data)

@@ -41,8 +41,8 @@ TABLE = "holdfast_inbox"
 KEEP = 86_400.0
 
 _MAX_CONSUMER = 249
-#: The inbox warns after this many skips in a row, and again at ten times as many. The deliveries that a crash
-#: repeats rarely cause so many skips.
+#: The inbox warns after this many skipped records in a row, and again at ten times as many. Redeliveries
+#: after a crash rarely cause so many skips.
 _MANY_SKIPS = 100
 #: The clocks of a worker and a broker may differ by this many seconds when a record's age is judged.
 _CLOCK_MARGIN = 600.0

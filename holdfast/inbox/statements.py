@@ -42,8 +42,8 @@ CAST(:append_us AS bigint), {now}
 """
 
 # The statement also reads the table, because ON CONFLICT alone would miss a mark that a concurrent prune
-# deletes. The read sees either the mark or the horizon that replaced it. At SERIALIZABLE, the read would
-# conflict with unrelated inserts, so it is skipped for a record that is too young to be pruned.
+# deletes. The read sees either the mark or its horizon (the row that records how far marks were pruned). At
+# SERIALIZABLE, the read would conflict with unrelated inserts, so a record too young to be pruned skips it.
 _BEGIN = f"""
 {_INSERT} SELECT {_NEW_MARK}
 WHERE CASE WHEN :is_young AND {{is_serializable}} THEN 1 = 1 ELSE
@@ -68,7 +68,7 @@ _ADD_HORIZON = f"""
 {_INSERT} SELECT consumer, topic, -1 - part, max(off), max(append_us), {{now}}
 FROM {{table}} WHERE {_OLD} GROUP BY consumer, topic, part {_UNLESS_THERE}
 """
-# A partition can need several horizons, because a recreated topic has lower offsets with later times.
+# Several horizons of a partition can remain, because a recreated topic has lower offsets with later times.
 _DROP_HORIZONS = f"""
 DELETE FROM {{table}} AS passed
 WHERE consumer = :consumer AND topic = :topic AND part = -1 - CAST(:part AS integer) AND EXISTS (

@@ -28,7 +28,7 @@ _ATTEMPTS = 10
 _RETENTION = timedelta(days=14)
 #: The seconds between two checks of a queue by one publisher.
 _CHECK_SECONDS = 60.0
-#: The most later tasks that can overtake a running task. The value is the highest that brokers allow.
+#: At most this many later tasks can overtake a running task. The value is the highest that brokers allow.
 _MAX_UNACKED = 200_000
 #: One transaction can cancel this many delayed records.
 _MAX_CANCELS = 4096
@@ -103,7 +103,7 @@ class TaskQueues:
         name = self.topic(queue)
         if time.monotonic() >= self._next_check.get(name, 0.0):
             topic = self.ensure_topic(name, timeout, retention_ms=self.options.retention_ms)
-            # A publisher without permission on the group skips the check, and workers create the group.
+            # The check creates the group. If the publisher lacks the grant, a worker creates it later.
             with suppress(PermissionDeniedError):
                 self._check_age(topic)
             self._next_check[name] = time.monotonic() + _CHECK_SECONDS

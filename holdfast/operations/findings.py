@@ -104,7 +104,7 @@ def of_cluster(
             "no_cluster", "bad", title, health.problem[0].upper() + health.problem[1:], command=status
         )
     for broker in health.brokers:
-        # The brokers of a lost site have a finding of their own.
+        # Skip the unfenced brokers of a lost site, because the finding "unfenced" reports them.
         if broker.info is None and broker.node_id not in health.info.unfenced:
             risk = " The next failure stops writes." if health.may_fail == 0 else ""
             advice = f"Start it again at {broker.address}, or replace it if its disk is lost.{risk}"
@@ -255,7 +255,7 @@ def of_groups(
         )
     explained = {*stuck, *on_time}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
-    # List groups without members first, so that groups that only have a backlog do not use up the limit.
+    # Groups without members come first, so that `limit` does not cut them off in favour of mere backlogs.
     for group in sorted(late, key=lambda it: bool(it.members))[:limit]:
         advice = (
             "See what its records wait for."

@@ -26,7 +26,7 @@ class _Rule(NamedTuple):
     merge: Callable[[list[float]], float] = max
 
 
-#: The rules by the name of a reading, which is also the kind of its finding.
+#: Maps the name of each reading to its rule. The name is also the ``kind`` of the resulting finding.
 RULES = {
     "damaged_rows": _Rule(
         bool,

@@ -56,8 +56,8 @@ async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
         async with aclosing(batches):
             batch = await anext(batches, None)
     except StorageError as error:
-        # Only the error for a gap has both keys. Other errors are raised, because that damage may be
-        # repaired, and its records would then be delivered.
+        # Only the error for a gap in the archive has both keys. Raise any other error, because other damage
+        # might be repaired, and the group would then get the damaged records after all.
         if not error.metadata.keys() >= {"topic", "next_offset"}:
             raise
         return int(error.metadata["offset"])

@@ -66,7 +66,7 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
     if info.unfenced:
         title = f"These brokers of the lost site are not fenced yet: {', '.join(info.unfenced)}"
         advice = "They may accept records until they reach this site. If they are gone for good, remove them."
-        # A promotion restarts a broker, so the shortest uptime is a lower bound for the promotion's age.
+        # A promotion restarts a broker, so the promotion is at least as old as the shortest uptime.
         lasted = min(it.info.uptime_seconds for it in health.brokers if it.info) >= _GONE_SECONDS
         step = command("cluster remove", *info.unfenced) if lasted else status
         yield Finding("unfenced", "warn", title, advice, command=step)
@@ -85,7 +85,7 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
                 command=status,
             )
         answer = answers.get(member.node_id)
-        # A broker hides its release and site from a caller without credentials, so check for a release.
+        # Without credentials, a status has no version and no site. Compare sites only if it has a version.
         if answer is not None and answer.version and info.version and answer.site != member.site:
             title = f"The setting site={answer.site!r} of broker {member.node_id} has no effect"
             yield Finding("site_ignored", "warn", title, _site_advice(member), command=status)

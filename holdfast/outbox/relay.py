@@ -33,7 +33,7 @@ _T = TypeVar("_T")
 REST = 30.0
 #: Seconds between two reports of the rows that are late or set aside.
 REPORT_EVERY = 30.0
-#: A standby asks for the lock at least this often, so that it replaces a frozen relay within a minute.
+#: A spare relay asks for the lock at least this often, so that it replaces a frozen relay within a minute.
 _STANDBY_POLL = 10.0
 #: A row is reported as late only from this age on. Otherwise a healthy outbox would overwrite the report of
 #: another outbox with the same table name.
@@ -342,7 +342,7 @@ class Relay:
             del self._done[: len(done)]
             for row in failed:
                 del self._failed[row]
-            # Only the first failure is reported at once, because a report has to count the whole table.
+            # Report at once only if no failed row is reported yet, because a report counts the whole table.
             if failed and not any(each.set_aside for each in self._reported.values()):
                 self._report_at = 0.0
 

@@ -31,8 +31,8 @@ TAKE_BYTES = 8 << 20
 
 #: The id of the advisory locks that let only one relay publish, and only one process create the table.
 _LOCK = 0x686F6C64
-#: This header holds the time of ``put`` if the caller sets the event time, because ``created_us`` then does
-#: not show the row's age. A new column would need a migration. The relay does not publish the header.
+#: If the caller sets the event time, ``created_us`` holds that time and not the row's age. This header then
+#: holds the time of ``put``, because a new column would need a migration. The relay does not publish it.
 _PUT_US = "holdfast-outbox-put-us"
 _HEADERS = msgspec.msgpack.Decoder(tuple[tuple[str, bytes], ...])
 

@@ -53,7 +53,8 @@ def _compare(reader: Any, writer: Any, path: str) -> Iterator[Difference]:
     if reader == {} or to_text(reader) == to_text(writer):
         return
     readers, writers = list(_members(reader)), list(_members(writer))
-    # A serializer's extra forms are known to be readable only by the same type, so a change can break them.
+    # Only the type that wrote a serializer's extra forms is known to read them. If the reader lacks that
+    # type's members of the union, the change counts as breaking.
     gone = {each.get(OTHER_FORMS) for each in writers if each not in readers}
     if False in gone or gone == {True, None}:
         yield Difference(path, "has changed: it may not read what its serializer wrote")
@@ -157,7 +158,7 @@ def _new_rule(reader: Rules, writer: Rules) -> str:
     """Name a rule of the reader for the value itself that the writer's rules do not imply."""
     wanted, known, skipped = reader.get(RULES, {}), writer | writer.get(RULES, {}), {*_STRUCTURE, RULES}
     if "kind" in wanted and wanted["kind"] == known.get("kind"):
-        skipped |= {"pattern", "not"}  # These keywords follow from the Python rules.
+        skipped |= {"pattern", "not"}  # Both are derived from the Python rules, which are compared below.
     elif wanted.get("kind") == "decimal" and types_of(writer) == {"number"}:
         skipped |= {"pattern", "not"}
         known |= {

@@ -124,7 +124,7 @@ class Cost:
                 if steps > limit:
                     return steps
                 found = [part for each in found for part in _parts(each, name)]
-            # At an object, the pattern reads the names of its fields.
+            # If the path ends at an object, the pattern is matched against the object's field names.
             texts = ("".join(each) if isinstance(each, dict) else each for each in found)
             steps += per_character * sum(len(text) for text in texts if isinstance(text, str))
         return steps

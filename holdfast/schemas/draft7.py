@@ -9,7 +9,7 @@ from typing import Any
 from holdfast.schemas.documents import BY_NAME, DEFINITIONS, children, resolve, subschemas, to_text
 from holdfast.schemas.scalars import COMPUTED, RULES
 
-#: These keywords are dropped. AsyncAPI redefines ``discriminator``, and the rest concern only the source.
+#: These keywords are dropped. AsyncAPI redefines ``discriminator``; the others matter only in the original.
 _DROPPED = DEFINITIONS | {"$schema", "$id", "$comment", "discriminator", RULES, COMPUTED}
 
 

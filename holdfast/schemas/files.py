@@ -97,7 +97,7 @@ class _Bundle:
         return f"#/$defs/{self._names[key]}"
 
     def _retrieve(self, uri: str) -> Any:
-        # A URI beside the root schema's $id names a file in the root schema's folder.
+        # Map a URI in the same directory as the root schema's $id to a file in the root schema's folder.
         home = urljoin(self._base, ".")
         local = f"{self._folder.as_uri()}/{uri.removeprefix(home)}" if uri.startswith(home) else uri
         path = Path(url2pathname(urlsplit(local).path))

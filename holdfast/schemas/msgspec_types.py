@@ -50,8 +50,8 @@ def _correct(schema: dict[str, Any], info: Any) -> None:
         case inspect.DictType(key_type=key), "object":
             schema["propertyNames"] = _key_schema(key, schema.get("propertyNames", {}))
         case inspect.StructType(cls=kind), "object" if kind.__struct_config__.omit_defaults:
-            # With omit_defaults, msgspec omits a constant that equals its default. Remove the default,
-            # because a constant with a default would count as always written.
+            # With omit_defaults, msgspec does not write a constant field that has a default. Drop the default
+            # from the schema, or the field would be treated as always written.
             for field in schema["properties"].values():
                 if len(field.get("enum", ())) == 1:
                     field.pop("default", None)

@@ -60,7 +60,7 @@ class SchemaPerModel(GenerateJsonSchema):
 
 
 class _Generator(SchemaPerModel):
-    #: The number of validators of the enclosing fields and models that see a value before pydantic does.
+    #: Counts the enclosing "before" and "wrap" validators, which can convert a value before pydantic does.
     _validators = 0
 
     def generate_inner(self, schema: Any) -> Any:
@@ -106,7 +106,7 @@ class _Generator(SchemaPerModel):
         return {scalars.COMPUTED: True}
 
     def tagged_union_schema(self, schema: Any) -> Any:
-        # anyOf replaces oneOf, which would refuse a value that also fits a loosely described member.
+        # Use anyOf, because oneOf would refuse a value that also fits a second member with a loose schema.
         found = super().tagged_union_schema(schema)
         found["anyOf"] = found.pop("oneOf")
         return found

@@ -84,7 +84,7 @@ def _loosen(document: Any, schema: dict[str, Any]) -> None:
     if (name := schema.get("format", "")).startswith("uuid") and name != "uuid":
         schema |= {"format": "uuid", RULES: {"version": name}}
     if schema.get("format") not in _CHECKED_FORMATS:
-        # The length limits apply to the decoded bytes or the original URL, and not to the JSON text.
+        # Python limits the length of the decoded bytes or the original URL, not the length of the JSON text.
         leave_unchecked(schema, "format", "minLength", "maxLength")
     if schema.get("type") == "number":
         leave_unchecked(schema, "multipleOf")  # The libraries tolerate rounding errors here.

@@ -87,7 +87,7 @@ def decimal_schema(limits: dict[str, Any]) -> dict[str, Any]:
         RULES: _given(rules | {"maxPlaces": places, "maxDigits": digits, "maxWholeDigits": whole}),
         **{keyword: float(limits[name]) for name, keyword in BOUNDS.items() if name in limits},
     }
-    # The repetitions are bounded, so that the broker reads only the start of a text.
+    # These patterns match invalid decimals. Repetitions are bounded, so a broker reads only a text's start.
     wrong = {
         r"-[0.]{0,9}[1-9]": limits.get("ge", limits.get("gt", -1)) >= 0,
         r"-?[0.]{1,9}$": limits.get("gt", -1) >= 0,

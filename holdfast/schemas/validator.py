@@ -17,8 +17,8 @@ from holdfast.schemas.documents import parse, refused, subschemas
 from holdfast.schemas.scalars import COMBINED, DECIMAL, DECIMAL_OR_NAN
 from holdfast.schemas.unions import NO_MEMBER, replace_unions
 
-#: A value that seems too costly is counted again without the contents of its strings. That second count is
-#: cheap enough only within both of these limits.
+#: If a value's estimated cost exceeds ``MAX_STEPS``, it is estimated again without the contents of its
+#: strings. That second estimate is made only within both of these limits, where it is cheap.
 _MAX_RECOUNTED_BYTES, _MAX_RECOUNTED_QUOTES = 1 << 20, 200_000
 _MAX_TEXT = 200
 _UNREADABLE = (msgspec.DecodeError, ValueError, RecursionError)

@@ -82,13 +82,13 @@ class Proposal:
         if refuses := bool(new_values) and not latest.warn_only:
             earlier += f", which may refuse its records ({_named(new_values)}),"
         if refuses and not conflict:
-            # Go back to the earlier version, which suits all callers, as the newer one refuses this caller.
+            # The newer version refuses this caller's records, and the earlier one suits all callers: go back.
             return Plan(self.text, [f"{earlier} is replaced", *warnings])
         return Plan(None, [f"{earlier} stays in place with its mode; use force to go back"])
 
     def describes(self, stored: str) -> bool:
         """Tell whether the text of a stored version has the rules of the proposal."""
-        # Texts are compared because True equals 1 in Python.
+        # Compare JSON texts instead of parsed values, because Python treats True and 1 as equal.
         return to_text(normal_form(parse(stored))) == to_text(self._rules) or (
             self._is_legacy(stored) and to_text(_legacy_form(parse(stored))) == to_text(self._legacy_rules)
         )

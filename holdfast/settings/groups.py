@@ -10,8 +10,8 @@ _DAY = 86_400
 DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
 #: The default and the maximum for a group with tenants or a filter, which has to read far ahead.
 MAX_UNACKED_FAR = 1_000_000
-#: The bounds of the ack timeout, in seconds. A heartbeat is sent every third of the timeout, so jitter would
-#: make leases expire under a shorter one.
+#: The bounds of the ack timeout, in seconds. A heartbeat is sent every third of the timeout. With a timeout
+#: below the lower bound, ordinary delays of heartbeats would make leases expire.
 ACK_TIMEOUT_BOUNDS = (5, _DAY)
 
 _SETTINGS = (

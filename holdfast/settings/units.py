@@ -24,9 +24,9 @@ class Unit:
     metavar = "TEXT"
     #: The value is a list, so its option may be repeated.
     is_list = False
-    #: The value is a name, so "None" differs from "none".
+    #: The value is a case-sensitive name, so "None" is not read as the special word "none".
     is_name = False
-    #: The value is a duration or a size, so users do not expect 0 to have a special meaning.
+    #: The value is a duration or a size, so the user gets a warning if a 0 has a special meaning.
     is_amount = False
 
     def read(self, given: object) -> Any:

@@ -25,5 +25,5 @@ def warn_of_assertion(handler: str, error: BaseException | None) -> None:
     try:
         warnings.warn_explicit(warning, HandlerAssertionWarning, frame.f_code.co_filename, line)
     except HandlerAssertionWarning:
-        # Only show the warning, so that a test that relies on the retry passes even if warnings are errors.
+        # A filter has made the warning an error. Just show it, so that a test that relies on a retry passes.
         warnings.showwarning(warning, HandlerAssertionWarning, frame.f_code.co_filename, line)

@@ -79,7 +79,7 @@ logger = logging.getLogger(__name__)
 
 #: After this many quiet turns of the event loop, every task that was woken has run.
 _TURNS = 5
-#: A table gets a heartbeat and checks its topic within this many turns of the event loop.
+#: A ``Table`` needs at most this many turns of the event loop to get a heartbeat and check its topic.
 _HEARTBEAT_TURNS = 20
 #: After this many turns without a pause, the event loop sleeps briefly, so that threads and I/O can run.
 _BUSY_TURNS = 100
@@ -354,7 +354,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     def restart_broker(self) -> None:
         """Simulate a change of leader: only replicated state survives, and members reconnect."""
         self._node.engine.restart()
-        # Members rejoin now, not at the next turn, because calls that are about to commit need sessions.
+        # Reconnect the members right away, because a running handler needs a session to commit.
         while self._hand_over():
             pass
 
@@ -531,7 +531,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         """
         await self._until(to_wait(seconds, "seconds"))
         if (bridge := self._node.engine.bridge).watched():
-            # Send tables a heartbeat now, or they would report the jump in time as a silent broker.
+            # Make the broker send heartbeats, or `Table.silence` would include the time that was skipped.
             bridge.wake_watches()
             for _ in range(_HEARTBEAT_TURNS):
                 await asyncio.sleep(0)

@@ -20,7 +20,7 @@ from holdfast.v1 import bus_pb2
 
 #: The approximate bytes that a buffered record needs in addition to its key and value.
 RECORD_OVERHEAD = 64
-#: Records without a key stay with one partition for about 1/``TURNS`` of the recent number of such records.
+#: Records without a key go to one partition until their recent count has grown by 1/``TURNS``.
 TURNS = 16
 
 _make_ack = partial(tuple.__new__, Ack)
@@ -135,7 +135,7 @@ class PublishBatch:
         self.headers: dict[int, Headers] = {}
         #: The future of each record. The list is None while no record has a future.
         self.futures: list[AckFuture | None] | None = None
-        #: The runs of this batch's records that calls of ``publish_many`` wait for, in order.
+        #: The ranges of this batch's records for which calls of ``publish_many`` wait, in order.
         self.shares: list[Share] = []
         #: These futures resolve when the batch is stored or fails.
         self.watchers: list[asyncio.Future[None]] = []
@@ -425,9 +425,9 @@ class TopicQueue:
         self.looked_up = 0.0
         self.queues: list[PartitionQueue] = []
         self.unrouted = PartitionQueue(self, -1)
-        #: Records without a key go to this queue until its open batch is closed, or its turn ends.
+        #: Records without a key go to this queue until its open batch closes or ``turn_ends`` is reached.
         self.sticky = self.unrouted
-        #: The number of recent records without a key, and the count at which the partition changes.
+        #: ``keyless`` counts recent records without a key. At ``turn_ends``, ``sticky`` changes partition.
         self.keyless = 0
         self.turn_ends = 1
         #: The second in which ``keyless`` was last halved.
@@ -435,7 +435,7 @@ class TopicQueue:
         self.in_flight = 0
         #: The queues that have something to send, oldest first.
         self.pending: dict[PartitionQueue, None] = {}
-        #: The producer will check this topic without another call of ``on_work``.
+        #: The producer is already due to check this topic, so new records need not call ``on_work``.
         self.armed = False
         #: The producer has scheduled a check of this topic with ``call_soon``.
         self.hurried = False

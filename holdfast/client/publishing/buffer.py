@@ -62,8 +62,8 @@ class Buffer:
 
     def _lacks(self, size: int, topic: str | None) -> bool:
         used = self.used_for(topic)
-        # A record that does not fit waits only if other bytes will leave soon, or if the buffer is full. The
-        # bytes of throttled topics will not leave soon.
+        # If a record does not fit, it waits while the buffer is full or holds bytes that will be sent soon.
+        # `own` counts those bytes: it leaves out the bytes of other topics that are throttled.
         own = self.used - (0 if topic is None else self.throttled_bytes(topic))
         return used + size > self.capacity and (own > 0 or used >= self.capacity)
 

@@ -255,7 +255,7 @@ class KeyedProducer:
     async def _window(self, queue: _Queue) -> float:
         """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""
         topic, found = queue.topic, self._lanes.topics.get(queue.topic)
-        # A failed lookup fails only these records. Later arrivals have later deadlines and get a new lookup.
+        # A failed lookup fails only the records that are already waiting. Later records get a new lookup.
         asking = len(queue.waiting)
         try:
             if found is None or not found.limits.idempotency_ttl_ms:
@@ -402,7 +402,7 @@ class KeyedProducer:
             queue.lane.buffer.last_failure = error.message
             if isinstance(error, OverloadedError):
                 queue.lane.pauses.refused(error)
-                queue.lane.buffer.freed()  # Other topics may have capacity now.
+                queue.lane.buffer.freed()  # Wake publishers: a paused topic's bytes count less.
             no_room = isinstance(error, OverloadedError | StorageFullError)
             if no_room and self._fails_at_once and not tries.uncertain:
                 raise error

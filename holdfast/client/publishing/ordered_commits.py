@@ -72,7 +72,7 @@ class OrderedCommits:
                     merge = self._merges.open_for(part)
                     if merge is None or any(each.merge is not merge for each in call.earlier):
                         await call.wait_for_earlier()
-                # A part that consumes records goes alone, because parts may belong to different members.
+                # A transaction that acks records is not merged, as a merge could mix different members.
                 call.merge = None if part._consumed else self._merges.add(part)
                 call.placed.set()
                 if call.merge is not None and (result := await call.merge.parts[part]):

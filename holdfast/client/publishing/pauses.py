@@ -8,12 +8,12 @@ from holdfast.client.transport.backoff import longest_wait
 from holdfast.common.backoff import doubled
 from holdfast.errors import OverloadedError
 
-#: After repeated refusals, a topic's pause doubles from the first to the longest of these times, even if the
-#: broker asks for less. Each refusal is costly, because it also fails the later requests of the stream.
+#: A topic's pause doubles with each refusal, from ``_FIRST`` up to ``_LONGEST``, even if the broker asks for
+#: less. Refusals are costly, because each one also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
-#: A longer requested pause than this means an exceeded quota. With ``when_refused="fail"``, the client treats
-#: such a pause as a refusal.
+#: If a broker asks for a pause longer than this, a quota is exceeded. With ``when_refused="fail"``, the
+#: client treats such a pause as a refusal.
 _LONG_HINT_MS = 1_000
 #: An event loop's timer may fire this many seconds early.
 _EARLY = 0.002

@@ -64,8 +64,8 @@ _STUCK_SECONDS = 15.0
 _DRAIN_SECONDS = 0.25
 #: After a topic is refused, the producer waits this long before it opens a stream for the other topics.
 _AGAIN_SECONDS = 0.005
-#: publish_many buffers this many bytes at a time, so that other callers get their turn. With 1 MiB, records
-#: whose keys spread over 1,000 partitions travel in batches of 20 instead of 50, at half the speed.
+#: ``publish_many`` buffers this many bytes at a time, so that other callers can publish in between. A limit
+#: of 1 MiB would halve the speed with 1,000 partitions, because batches would hold 20 records instead of 50.
 _CHUNK_BYTES = 4 << 20
 logger = logging.getLogger("holdfast.client.producer")
 
@@ -406,7 +406,7 @@ class Producer:
                     break
             if self._outbox:
                 self._outbox_filled.set()
-        # The remaining batches are checked after the next answer.
+        # If batches remain, the next answer triggers another check, so `_on_work` need not schedule one.
         topic.armed = bool(topic.pending)
 
     def _tick(self) -> None:
@@ -488,7 +488,7 @@ class Producer:
             self._refreshing = self._loop.create_task(self._refresh_limit(topic))
 
     async def _refresh_limit(self, topic: TopicQueue) -> None:
-        with suppress(HoldfastError):  # The record's own publish reports the error.
+        with suppress(HoldfastError):  # If the topic has a problem, publishes will report it.
             found = await self._lanes.look_up(topic.name, self._timeout)
             topic.max_record_bytes, topic.looked_up = found.limits.max_record_bytes, self._loop.time()
 
@@ -514,7 +514,7 @@ class Producer:
                 self._buffer.last_failure = error.message
                 if endpoint is not None:
                     self._connection.failed(endpoint, error)
-                # An error fails all requests only if it concerns the stream, and not one refused request.
+                # If no single request was refused, the error concerns the stream, and so all requests.
                 is_of_stream = not self._batcher.refused
                 self._batcher.on_break()
                 if is_of_stream and isinstance(error, UnauthenticatedError | PermissionDeniedError):
@@ -529,7 +529,7 @@ class Producer:
                     # An overloaded broker is still the leader, so no search is needed.
                     await asyncio.sleep(max(_AGAIN_SECONDS, self._note_refusal(error.copy(), backoff)))
                 elif not isinstance(error, SchemaError):
-                    # After a schema error, the valid records are sent again at once.
+                    # Back off and find the leader again. A schema error needs neither step.
                     endpoint = None
                     await asyncio.sleep(backoff.after(error))
 
@@ -554,7 +554,7 @@ class Producer:
     def _note_refusal(self, error: OverloadedError, backoff: Backoff) -> float:
         """Pause the refused topic, or all topics, and return the seconds for which the stream must wait."""
         wait = self._pauses.refused(error)
-        self._buffer.freed()  # Other topics may have capacity, now that this one counts as throttled.
+        self._buffer.freed()  # Wake publishers, because a throttled topic's bytes count less against others.
         topic = scope(error)
         if self._fails_at_once:
             self._batcher.refuse(topic, error)

@@ -50,8 +50,8 @@ from holdfast.v1 import bus_pb2
 #: A batch whose sequence number the broker refuses gets a new epoch at most this many times.
 _MAX_RESTARTS = 3
 
-#: A batch stays open for the first time multiplied by its topic's number of busy partitions, but at most for
-#: the given share of its timeout. A record that joins a batch late gets the batch's earlier deadline.
+#: A batch may stay open for 1 ms per busy partition of its topic, up to 5% of its timeout. The cap is needed
+#: because a record that joins a batch late inherits the batch's earlier deadline.
 _OPEN_SECONDS_PER_PARTITION = 0.001
 _OPEN_SHARE_OF_TIMEOUT = 0.05
 

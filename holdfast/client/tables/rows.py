@@ -69,7 +69,7 @@ def apply(rows: Rows, batch: Batch) -> None:
     if all(keys) and all(values):
         rows.update(cast("zip[tuple[bytes, bytes]]", zip(keys, values, strict=True)))
         return
-    # Remove the tombstones before the update, because other threads read the rows meanwhile.
+    # Keep tombstones out of `rows`, or another thread could briefly read one as an empty value.
     latest = cast(Rows, dict(compress(zip(keys, values, strict=True), keys)))
     for key in list(compress(latest, map(not_, latest.values()))):
         del latest[key]

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import Span, Tracer
 
-#: Publishes outside a span start at most this many traces per 0.1 s. A span costs as much as ten publishes.
+#: At most this many publishes per 0.1 s start a new trace, because a span costs as much as ten publishes.
 _ROOTS = 100
-#: After more than ``_FLOOD`` such publishes in 0.1 s, ``_ROOTS_IN_FLOOD`` replaces ``_ROOTS``, to save CPU.
+#: If over ``_FLOOD`` publishes in 0.1 s have no parent span, the limit drops to ``_ROOTS_IN_FLOOD``.
 _FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
 
 

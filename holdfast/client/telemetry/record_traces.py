@@ -8,7 +8,7 @@ from holdfast.common.trace_context import TraceContext, sampled_context
 from holdfast.records import Headers
 from holdfast.v1 import bus_pb2
 
-#: At most this many records of a batch are marked, because a span costs a broker as much as many records.
+#: At most this many records of a batch are traced, because a span costs a broker far more than a record.
 _MOST = 64
 
 

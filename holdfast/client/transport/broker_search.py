@@ -34,8 +34,8 @@ _WAIT_SECONDS = 1.0
 #: A fallback broker is accepted after this shorter time if the client cannot connect to a newly elected
 #: leader. That leader is alive, so waiting for another election would not help.
 _UNREACHED_SECONDS = 0.4
-#: A broker that is down or of an earlier release ends a status call at once. The client then pauses for a
-#: share of the time searched so far, within these bounds, to notice the end of a short outage quickly.
+#: A status call ends at once if the broker is down or runs an earlier release. The client then pauses for
+#: ``_PAUSE_SHARE`` of the time searched so far, within these bounds, so it soon notices a short outage's end.
 _PAUSE_SECONDS = (0.02, 0.25)
 _PAUSE_SHARE = 0.25
 
@@ -124,7 +124,7 @@ class BrokerSearch:
 
     def _at_deadline(self, timeout: float) -> Endpoint | HoldfastError:
         for endpoint, (status, since) in reversed(self._fallbacks.items()):
-            # A fallback broker that still answered would have been accepted by now, so skip an old entry.
+            # Skip an old entry: its broker has stopped answering, or it would have been accepted by now.
             if self._is_fallback(status) and self._loop.time() - since < 1.5 * _WAIT_SECONDS:
                 return _described(endpoint, status)
         # The error prefers a broker's refusal, which explains more than the silence of the others.
@@ -179,7 +179,7 @@ class BrokerSearch:
     def _wait(self, status: ClusterStatus) -> float:
         """Return how long to look for the leader that a status names, before a follower is accepted."""
         is_new = self._term is not None and status.term > self._term
-        # Test for a missing connection, because a call to an outdated address often hangs without failing.
+        # Test `reached` instead of waiting for an error, because a call to an outdated address often hangs.
         is_unreached = any(each.address == status.leader_address and not each.reached for each in self._polls)
         return _UNREACHED_SECONDS if is_new and is_unreached else _WAIT_SECONDS
 
@@ -208,8 +208,8 @@ class BrokerSearch:
 def _described(endpoint: Endpoint, status: ClusterStatus) -> Endpoint:
     """Note whether an endpoint leads and which protocol it needs, and return it."""
     leads = endpoint.leads = status.role == ROLE_LEADER
-    # A follower forwards to whichever broker leads, so use the cluster's level for it. A leader's own level
-    # is exact, and release 0.1 reports level 0.
+    # Decide whether the leader may run release 0.1. A leader reports its own highest level, which is 0 in
+    # that release. A follower reports the cluster's level, which rules out release 0.1 only from level 2 on.
     level = status.highest_level if leads else status.level
     endpoint.first_protocol = level <= (0 if leads else 1)
     return endpoint

@@ -73,7 +73,7 @@ _LEAVING_AT_ONCE = 4
 _OPENING_AT_ONCE = 64
 #: An address that led to another cluster is tried again after this time, in case its broker was replaced.
 _FOREIGN_SECONDS = 30.0
-#: If a broker reports an unreachable standby, a new client waits this long to learn if it was promoted.
+#: If a broker reports an unreachable standby, a new client waits this long for news of a promotion.
 _PROMOTION_SECONDS = 0.5
 #: Only calls with these prefixes are retried after a restore. Other calls may name offsets or remove data.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
@@ -126,7 +126,7 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        #: The latest searches, by the failing leader that each bypasses. The key None is the leader search.
+        #: The latest searches, keyed by the failing leader to bypass, or by None for the leader search.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         self.near = NearBroker(options.zone, lambda: self.endpoints, self._accept)
@@ -620,7 +620,7 @@ class Connection:
         """
         deadline, changes = _loop_time() + timeout, self.history.changes
         status = await endpoint.unary(Cluster.GetStatus, cluster_pb2.GetStatusRequest(), timeout)
-        # A changed history raises too, so that the caller checks again whether its request is still valid.
+        # Raise also if the history changed during the call, so that the caller checks its request again.
         if not self.belongs(endpoint, status) or not endpoint.verified or changes != self.history.changes:
             raise endpoint.foreign()
         return max(deadline - _loop_time(), 0.001)

@@ -25,7 +25,7 @@ class ElectionWatch:
     def __init__(self, ask: Callable[[Endpoint, int], Awaitable[bool]]) -> None:
         self._ask = ask
         self._calls: dict[tuple[Endpoint, int], asyncio.Task[None]] = {}
-        #: Maps a broker's address to a term. The broker is known to have been elected in a later term.
+        #: Maps a broker's address to the highest term after which that broker is known to have been elected.
         self._elected_after: dict[str, int] = {}
 
     async def elected(self, endpoints: Iterable[Endpoint], than: int) -> bool:

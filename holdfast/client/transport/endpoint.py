@@ -24,7 +24,7 @@ from holdfast.errors import HistoryChangedError, HoldfastError, UnauthenticatedE
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import Method
 
-#: These messages explain calls that the client has ended itself, although the broker works.
+#: These messages explain why the client itself has ended a call to a working broker.
 _RECONNECTS = "the client reconnects, because the process forks or has slept"
 _DROPPED = "the broker belongs to another cluster, or to another history of this one"
 _RENEWED = "the certificate or the token has been renewed"

@@ -66,7 +66,7 @@ def from_rpc(error: grpc.aio.AioRpcError, where: str) -> HoldfastError:
     code = error.code()
     text = error.details() or code.name
     if answer := _proxy_answer(code, error.details() or ""):
-        # The error is retriable, because a proxy may answer 403 or 404 only while it is being reconfigured.
+        # The error is retriable, because even a 403 or 404 can be temporary while a proxy is reconfigured.
         return UnavailableError(
             f"a proxy or web server at {where} answered instead of a broker: {answer}",
             metadata={"address": where},
@@ -92,7 +92,7 @@ def _proxy_answer(code: grpc.StatusCode, details: str) -> str:
         return f"HTTP status {found[1]}" + (f" ({_BODY_LIMIT})" if found[1] == "413" else "")
     if _ERROR_PAGE in details:
         return "an error page, whose status is in that server's log"
-    # A broker that lacks a call says "Method not found!".
+    # UNIMPLEMENTED without details comes from a proxy, because a broker would add "Method not found!".
     return "it has no route for this call" if code is grpc.StatusCode.UNIMPLEMENTED and not details else ""
 
 
@@ -154,7 +154,7 @@ def _from_status(status: status_pb2.Status) -> HoldfastError | None:
     if not named:
         return None
     if info.reason not in BY_REASON and retry_after_ms is not None:
-        # The reason is unknown and so comes from a newer broker, but the retry hint makes it retriable.
+        # A newer broker has sent a reason that this client does not know. Its retry hint means "retriable".
         return UnavailableError(status.message, metadata=dict(info.metadata), retry_after_ms=retry_after_ms)
     return from_reason(
         info.reason, status.message, metadata=dict(info.metadata), retry_after_ms=retry_after_ms

@@ -15,7 +15,7 @@ from holdfast.settings.wire import read_field
 from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
 from holdfast.v1.methods import Cluster
 
-#: The client checks the level this many times, with this pause, because a new cluster soon raises its level.
+#: The client reads a low feature level up to this many times, because a new cluster soon raises its level.
 _LOOKS = 30
 _PAUSE_S = 0.1
 

@@ -22,8 +22,8 @@ class KnownTerm:
 
     def __init__(self) -> None:
         self.number = 0
-        #: The last term that the client gave up for a lower term. A broker that kept its disk still reports
-        #: that higher term, without a leader.
+        #: The last term that the client gave up for a lower term. It is remembered so that the client does
+        #: not adopt it again from a broker that kept its disk and still reports that term, without a leader.
         self._outlived = 0
         self._doubted_since: float | None = None
 

@@ -61,7 +61,7 @@ class SharedRequests:
         self._under_way += 1
         try:
             if self._under_way == 1 and request.delays:
-                # Send at once: concurrent transactions with delays are usually merged before they get here.
+                # Send at once: `OrderedCommits` has usually merged concurrent transactions with delays.
                 return await endpoint.unary(method, request, timeout)
             unsent = self._unsent.setdefault((endpoint, changes), [])
             unsent.append(own)
@@ -106,7 +106,7 @@ class SharedRequests:
                 task = asyncio.create_task(
                     self._receive(endpoint.stream(EventBus.TransactMany, request), part)
                 )
-            except UnavailableError:  # The process is forking. Single calls know how to wait for a fork.
+            except UnavailableError:  # The process is forking. Send singly, which waits out the fork.
                 _answer_rest(part, None)
                 continue
             self.tasks[task] = None
@@ -130,8 +130,8 @@ class SharedRequests:
             unknown_call = error.code() is grpc.StatusCode.UNIMPLEMENTED
             if unknown_call or error.code() in _DENIED:
                 self._alone_until = asyncio.get_running_loop().time() + _ALONE_SECONDS
-            # A denied call keeps the default error, which says that the outcomes are unknown. The token may
-            # have expired after the broker had begun to commit.
+            # After a denial, `failure` keeps its initial value, which marks the outcomes as unknown. The
+            # broker might have begun to commit before the token expired.
             if error.code() not in _DENIED:
                 failure = None if unknown_call else error.with_traceback(None)
         finally:

@@ -106,7 +106,7 @@ def _for_type(kind: Any) -> Converter:
         except TypeError:  # Dates that are keys of a dict must be converted to text first.
             return pa.array(_to_builtins([*map(cell_reader(column, {}), cells)]), column)
 
-    # Small steps free the decoded objects before the garbage collector has to visit them.
+    # Convert few values at a time, so that the decoded objects are freed before a garbage collection.
     return Converter(column, convert, step=256)
 
 

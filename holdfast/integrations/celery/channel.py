@@ -295,7 +295,7 @@ class Channel(virtual.Channel):
         while (delivery := take()) is not None:
             record = delivery.record if isinstance(delivery, Received) else delivery
             tag = self._next_delivery_tag()
-            # Broadcasts come from a replay, which has nothing to acknowledge.
+            # Track only what needs an ack. A broadcast comes from a replay, and so has no subscription.
             if isinstance(delivery, Received) or record.subscription is not None:
                 self._unacked[tag] = delivery
             try:

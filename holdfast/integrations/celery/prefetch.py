@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 from holdfast.integrations.celery.readers import QueueReader
 
-#: Tasks beyond the prefetch limit are released only after this many seconds without progress. A fast worker
-#: therefore keeps them.
+#: A worker gives back the tasks beyond its prefetch limit only if Celery takes no task for this many seconds.
+#: A fast worker therefore keeps those tasks.
 _STALL_SECONDS = 0.25
 
 

@@ -15,7 +15,7 @@ from holdfast.integrations.task_queues import logger
 
 #: The brokers' maximum concurrency of a member. It is also used in place of an unlimited prefetch count.
 _MAX_PREFETCH = 10_000
-#: An outage is reported only after this time, so that a short pause for an election or a fork is not.
+#: An outage is reported only after this time, so that an election or a fork causes no report.
 _OUTAGE_SECONDS = 5.0
 #: Closing waits this long for acknowledgements to be durable, and then this long for members to leave.
 _SETTLE_SECONDS = 10.0
@@ -71,7 +71,7 @@ class QueueReader(Reader):
             group,
             definition,
             max_in_flight=_limited(prefetch),
-            # Below feature level 7, a crash costs this many tasks an attempt, as all may have been running.
+            # Below feature level 7, a crash is charged to this many tasks, as all might have been running.
             concurrency=_limited(concurrency or prefetch),
             call_timeout=call_timeout,
             give_up_after=None,

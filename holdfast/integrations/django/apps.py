@@ -35,6 +35,6 @@ def check_settings(**_: object) -> list[checks.CheckMessage]:
     except (ImproperlyConfigured, ConfigurationError) as error:
         if project.has_tables():
             return [checks.Error(str(error), id="holdfast.E001")]
-        # This is only a warning, because the project may use a setting of this name for its own purpose.
+        # Only warn, because a project without Holdfast's tables may use `HOLDFAST` for another purpose.
         return [checks.Warning(str(error), id="holdfast.W001")]
     return []

@@ -116,7 +116,7 @@ class Backend(BaseTaskBackend):
         try:
             self._store(result, value, at)
         except InvalidArgumentError as error:
-            # Log the error too, because it is never raised if a savepoint rolls back the last task.
+            # Log it now: the error is raised after the last task, which a savepoint might roll back.
             logger.error("task %s (%s) is not stored: %s", result.task.module_path, result.id, error)
             _latest.refusal = error
         if _latest.task_id == result.id and _latest.refusal is not None:

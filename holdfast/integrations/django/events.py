@@ -85,7 +85,7 @@ def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) 
     if clashing := [name for name in ("batch", "prune") if options.get(name)]:
         raise ImproperlyConfigured(f"group {group}: once=True does not work with {clashing[0]}=")
     inbox, own_around = Inbox(group), options.get("around") or nullcontext
-    # `around` gets the record but cannot skip the call, so it passes the record to `call` in this variable.
+    # Only `around` sees the record, but only `call` can skip the handler, so the two share this variable.
     current: ContextVar[Record | None] = ContextVar("record", default=None)
 
     @contextmanager

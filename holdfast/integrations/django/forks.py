@@ -36,8 +36,8 @@ def _detach() -> None:
     for each in list(_connections):
         if each.vendor != "postgresql" or each.connection is None:
             continue
-        # Closing the connection would end the parent's session, so only the socket is replaced. The driver
-        # raises an error if the connection is already lost.
+        # Point the child's socket at /dev/null, because closing the connection would end the parent's
+        # database session. `fileno` raises a database error if the connection is already lost.
         with suppress(each.Database.Error), open(os.devnull, "rb") as null:
             os.dup2(null.fileno(), each.connection.fileno(), inheritable=False)
         each.connection, each.in_atomic_block = None, False

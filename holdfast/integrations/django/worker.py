@@ -21,7 +21,7 @@ from holdfast.integrations.django.backend import Backend
 from holdfast.integrations.django.framework import base, signals
 from holdfast.integrations.django.project import fresh_connections
 
-#: For this long, the brokers drop the duplicate if a restarted relay publishes a task again.
+#: The topic remembers idempotency keys this long, in case a restarted relay publishes a task again.
 _IDEMPOTENCY_MS = 86_400_000
 
 

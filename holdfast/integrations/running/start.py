@@ -75,7 +75,7 @@ class WorkerStart(ExitStack):
                 signal.signal(signal.SIGTERM, before)
 
     async def _open(self, attempt: Attempt) -> Any:
-        # Start the probes only after the program's import, during which gevent's patches would break them.
+        # Start the health server only now, because gevent's patches at import would break a running server.
         self.serve()
         warnings = LogLimit(1)
         while True:

@@ -41,7 +41,7 @@ _USAGE = 2
 #: A process exits with one of these codes if SIGINT or SIGTERM ends it without a handler.
 _INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT, -signal.SIGTERM)
 _PASSED_ON: tuple[signal.Signals, ...] = ()
-# Windows lacks these signals, and imports this module although it refuses --workers.
+# Windows lacks these signals. It cannot use --workers, but it still imports this module.
 if sys.platform != "win32":
     _PASSED_ON = (signal.SIGUSR1, signal.SIGUSR2)
 
@@ -184,7 +184,7 @@ class Supervisor:
         while running:
             for process in list(running):
                 if process.answered < math.inf:
-                    # Send no signal: systemd may have sent one already, and a second cancels the calls.
+                    # Do not signal: systemd may have done so, and a second signal cancels running handlers.
                     process.ask(_STOP)
                 process.status = WorkerStatus(WorkerState.STOPPING)
                 if time.monotonic() >= self._kill_at:

@@ -25,8 +25,8 @@ from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
-#: A move accepts at most this many settled records above the group's floors. Brokers report only their
-#: number, so finding each of them costs a call.
+#: A group can be moved only if it has at most this many settled records above its committed offsets. Brokers
+#: report only how many there are, so the client has to find them with one call per offset.
 MAX_SETTLED_ABOVE = 20_000
 _AT_ONCE = 32
 _POLL_SECONDS = 0.2
@@ -243,7 +243,7 @@ async def _check_copied(
     missing: dict[object, tuple[str, int, int]] = {}
     async for record in _unsettled(bus, old, name, settled, end):
         at = record.offset - settled.floors.get(record.partition, 0)
-        # In a compacted topic, a later record's copy can replace an earlier one, so records count by key.
+        # With compaction, a later copy can replace an earlier copy, so track missing copies by key.
         identity = record.key if is_compacted and record.key and not record.redriven else record[:3]
         # Routes do not copy an erasure's tombstone, so the new topic's own tombstone counts as the copy.
         has_twin = record.key in erased and is_from_erase(record.value, record.headers)

@@ -130,7 +130,7 @@ async def _of_writers(bus: Client, old: str, quiet: float) -> AsyncIterator[str]
 
 
 async def _of_delayed(bus: Client, old: str, new: str) -> AsyncIterator[str]:
-    # Any delayed record can be cancelled by name, as the brokers name those that the publisher does not.
+    # Every delayed record has a name: if the publisher gives none, the brokers choose one.
     for first in await bus.delayed(old, limit=1):
         yield (
             f"named delayed records such as {first.name!r} wait for {old}, and a cancel or a "

@@ -71,7 +71,7 @@ class Command(BaseCommand):
                 arguments = [each for each in sys.argv if len(each) < 3 or not "--reload".startswith(each)]
                 run_reloading("django.core.management.execute_from_command_line", arguments, options["grace"])
             elif not uses_setting() and not given:
-                # This path does not configure logging or wait for brokers.
+                # Unlike `run_worker`, a plain `run` neither configures logging nor waits for brokers.
                 load().run(grace=options["grace"])
             elif status := run_worker(load, "holdfast_worker", grace=options["grace"], **given):
                 sys.exit(status)
